@@ -258,6 +258,11 @@ mod controls {
         format!("streaming:mq:job:{topic}:cancelled").into()
     }
 
+    /// The hash of a topic's scheduled messages that were replaced or deleted, by id.
+    pub(crate) fn endings(topic: &str) -> Key {
+        format!("streaming:mq:job:{topic}:ended").into()
+    }
+
     pub(crate) fn is_cancel_marks(key: &str) -> bool {
         key.strip_prefix("streaming:mq:job:")
             .and_then(|rest| rest.strip_suffix(":cancelled"))

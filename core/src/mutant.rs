@@ -13,15 +13,19 @@ use core::str::FromStr;
 use crate::script::Script;
 
 macro_rules! mutants {
-    ($($variant:ident, $name:literal, [$($invariant:literal),+], $what:literal;)*) => {
+    ($($variant:ident, $name:literal, [$($invariant:literal),+], $what:literal;)* @controls $($control:ident, $label:literal, $bug:literal;)*) => {
         /// A deliberate bug that can be enabled in an engine.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Mutant {
             $(#[doc = $what] $variant,)*
+            $(#[doc = $bug] $control,)*
         }
 
         impl Mutant {
-            /// All mutants, grouped by the part of Flota that they affect.
+            /// The mutants of the job controls. No scenario uses the controls, so the tests of `flota_sim::apps` catch these.
+            pub const CONTROLS: &'static [Self] = &[$(Self::$control,)*];
+
+            /// All other mutants, grouped by the part of Flota that they affect.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// Returns the name used on the command line, such as `ack-at-delivery`.
@@ -29,6 +33,7 @@ macro_rules! mutants {
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
+                    $(Self::$control => $label,)*
                 }
             }
 
@@ -38,6 +43,7 @@ macro_rules! mutants {
             pub const fn invariants(self) -> &'static [u8] {
                 match self {
                     $(Self::$variant => &[$($invariant),+],)*
+                    $(Self::$control)|* => &[],
                 }
             }
 
@@ -46,6 +52,7 @@ macro_rules! mutants {
             pub const fn what(self) -> &'static str {
                 match self {
                     $(Self::$variant => $what,)*
+                    $(Self::$control => $bug,)*
                 }
             }
         }
@@ -244,6 +251,12 @@ mutants! {
     SignatureUnchecked, "signature-unchecked", [69], "a signature is accepted whatever its MAC";
     StaleAccepted, "stale-accepted", [69], "a signature is accepted whatever its time";
     ReplayAccepted, "replay-accepted", [69], "a fresh signature is accepted out of order";
+    @controls
+    CancellationIgnored, "cancellation-ignored", "a tracking consumer starts a job that has a cancel mark";
+    CancellationCoversName, "cancellation-covers-name", "a cancellation also covers the later runs of a name";
+    OldRecordKept, "old-record-kept", "records state no run, so an earlier success hides a later failure";
+    TickUnclaimed, "tick-unclaimed", "a scheduler sends a tick without its claim";
+    OneRecordBroker, "one-record-broker", "limits, ticks and cancel marks are checked on one broker instead of two";
 }
 
 /// A mutant's change to a Lua script: one text substitution.

@@ -145,12 +145,18 @@ impl Script {
             Self::CallAsk => include_str!("scripts/call_ask.lua"),
             Self::CallRecover => include_str!("scripts/call_recover.lua"),
             Self::CallTake => include_str!("scripts/call_take.lua"),
-            Self::Cancel => include_str!("scripts/cancel.lua"),
+            Self::Cancel => concat!(
+                include_str!("scripts/lib/run.lua"),
+                include_str!("scripts/lib/ended.lua"),
+                include_str!("scripts/cancel.lua")
+            ),
             Self::Claim => concat!(
                 include_str!("scripts/lib/fold.lua"),
                 include_str!("scripts/lib/foreign.lua"),
                 include_str!("scripts/lib/clock.lua"),
                 include_str!("scripts/lib/dead_letter.lua"),
+                include_str!("scripts/lib/run.lua"),
+                include_str!("scripts/lib/record.lua"),
                 include_str!("scripts/claim.lua")
             ),
             Self::Dead => concat!(
@@ -204,6 +210,8 @@ impl Script {
             Self::Schedule => concat!(
                 include_str!("scripts/lib/fold.lua"),
                 include_str!("scripts/lib/score.lua"),
+                include_str!("scripts/lib/run.lua"),
+                include_str!("scripts/lib/ended.lua"),
                 include_str!("scripts/schedule.lua")
             ),
             Self::Skip => concat!(include_str!("scripts/lib/clock.lua"), include_str!("scripts/skip.lua")),
@@ -230,8 +238,8 @@ impl Script {
             Self::CallAsk => "6081eb5d6b805b229d63b097ce1601c82ba863e3",
             Self::CallRecover => "b6fa0f9ca844287ae2c38983ead849e73c1abeb9",
             Self::CallTake => "3dd098331d2a09c7f68f972d6e85f32aad01d75f",
-            Self::Cancel => "4624270bf163e7f94508de537cfda8d8ea756e88",
-            Self::Claim => "6abdd38f1459f0f1efad18bb4d64f64de868c6ad",
+            Self::Cancel => "23ffe0f2acb3061299e556753d90bfd88d412eaf",
+            Self::Claim => "c25f962d466ab2d2c5199ff1cdbb1e7413053c91",
             Self::Dead => "b269d1b6e117a545c5ffcaa8e03329d503b6d1c5",
             Self::Due => "fbeacfaeb38492a3c233b329b74928fcfa53fd7b",
             Self::Ensure => "8d113ec776a767d281b3a8d2304610b9eb81e48d",
@@ -249,9 +257,9 @@ impl Script {
             Self::Rejoin => "e3326db96eb6c52be1e4424e69fe27c300c8b862",
             Self::Release => "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
-            Self::Replay => "54cb18afe444512a7374bac0144e89c67b0e4747",
+            Self::Replay => "1aaa252984d382261ed3adc22bb7ac4a711570c9",
             Self::Retry => "fb131d930c7af5cecd08b694c9a26ddd0e573d13",
-            Self::Schedule => "2b7e6c9bf7ffa04f17eba21b082c77b5c1c437dc",
+            Self::Schedule => "2f216529faa843788c767c5bb5ddcd6dd3e30661",
             Self::Skip => "80de084a1698a9741e09af094dfe2814a8af8174",
             Self::Start => "acfff414f7cb8c9b7973b90abe7c436d22683fc4",
             Self::Tail => "5676994c293ad0058782b202f44a10b567a08828",

@@ -184,7 +184,7 @@ export interface JobList extends Paged {
   tracked: Tracked | null;
 }
 
-export type TrackedState = 'unknown' | 'running' | 'stalled' | 'retrying' | 'done' | 'dead' | 'cancelled';
+export type TrackedState = 'unknown' | 'scheduled' | 'waiting' | 'running' | 'stalled' | 'retrying' | 'done' | 'dead' | 'cancelled' | 'expired' | 'replaced';
 
 export interface TrackedGroup {
   group: string;

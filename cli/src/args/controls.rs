@@ -68,9 +68,9 @@ fn weighted(text: &str) -> Result<(String, u32), String> {
 
 /// Show, await or cancel one job by its id
 ///
-/// Only consumers that use --track record their jobs and obey a cancellation. The state is unknown, running, stalled,
-/// retrying, done, dead or cancelled. A job is unknown until its first attempt, and after its record has expired. It is
-/// stalled if its consumer has been silent for 5 s.
+/// Only consumers that use --track record their jobs and obey a cancellation. Each send of a --unique name and each replay
+/// begins a run, and the state is that of the latest: scheduled, waiting, running, stalled, retrying, done, dead, cancelled,
+/// expired or replaced. A job is unknown after its record has expired, and while it waits without a name.
 #[derive(Debug, Args)]
 #[command(after_help = examples(&[
     ("Show the job whose id `flota send --print-ids` has printed", r#"flota job show exports "$id""#),
@@ -89,14 +89,14 @@ pub(crate) enum JobCommand {
     /// The table shows the start of a result. --json prints all of it.
     #[command(after_help = examples(&[("Print the result", r#"flota job show exports "$id" --group render --json"#)]))]
     Show(JobIdArgs),
-    /// Wait until a job is done, dead or cancelled, and show it
+    /// Wait until a job has ended, and show it
     ///
-    /// The exit status is 1 unless the job is done. --group is required if the topic has several groups.
+    /// The exit status is 1 unless the job is done. An outage does not end the wait. --group is required if the topic has several groups.
     #[command(after_help = examples(&[("Wait for up to a minute", r#"flota job wait exports "$id" --timeout 1m"#)]))]
     Wait(JobWaitArgs),
     /// Cancel a job: skip it if it is waiting, and stop its handler if it is running
     ///
-    /// The id stays cancelled for seven days. The exit status is 1 if the job has already finished, if its running consumers
+    /// Later sends of its name still run. The exit status is 1 if the job has already finished, if its running consumers
     /// do not use --track, or if a broker is unavailable.
     #[command(after_help = examples(&[("Cancel it for one group only", r#"flota job cancel exports "$id" --group render"#)]))]
     Cancel(JobIdArgs),

@@ -3,9 +3,10 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use flota_tokio::{Error, JobStatus, TrackedState};
+use flota_core::op::OpError;
+use flota_tokio::{Cancellation, Error, JobStatus, TrackedState};
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::scheduled::preview;
 use crate::args::{JobArgs, JobCommand, JobIdArgs};
@@ -15,20 +16,23 @@ use crate::output::{self, Cell, Style, Table};
 use crate::partial::PartialAdmin;
 use crate::unknown;
 
-/// The pause between two lookups of `job wait`.
+/// The pause between two attempts of `job wait` to reach a broker or to find the topic's group.
 const POLL: Duration = Duration::from_millis(200);
+/// The time that `job wait` has for discovery and its first lookup, even if `--timeout` is shorter.
+const FIRST_LOOKUP: [Duration; 2] = [Duration::from_secs(2), Duration::from_millis(500)];
 
 pub(crate) async fn run(args: &JobArgs) -> Outcome {
     interruptible(async {
         let job = args.command.common();
         let fleet = Fleet::connect(&job.fleet).await?;
-        fleet.wait_for_all().await?;
-        unknown::find(&fleet, &job.topic, job.group.as_deref()).await.iter().for_each(unknown::Unknown::warn);
-        let mut admin = PartialAdmin::new(&fleet);
         let outcome = match &args.command {
-            JobCommand::Show(_) => look_up(&admin, job).await.and_then(|found| print(&mut admin, job, &found)),
-            JobCommand::Wait(args) => wait(&mut admin, job, args.timeout).await,
-            JobCommand::Cancel(_) => cancel(&fleet, &mut admin, job).await,
+            JobCommand::Show(_) => {
+                let mut admin = prepare(&fleet, job).await?;
+                look_up(&admin, job).await.and_then(|found| print(&mut admin, job, &found))
+            }
+            // Closing would wait for the unanswered lookups of a frozen broker.
+            JobCommand::Wait(args) => return wait(&fleet, job, args.timeout).await.map(|()| End::Done),
+            JobCommand::Cancel(_) => cancel(&fleet, &mut prepare(&fleet, job).await?, job).await,
         };
         fleet.client.close(CLOSE).await?;
         outcome.map(|()| End::Done)
@@ -36,68 +40,114 @@ pub(crate) async fn run(args: &JobArgs) -> Outcome {
     .await
 }
 
+async fn prepare(fleet: &Fleet, job: &JobIdArgs) -> Result<PartialAdmin, Failure> {
+    fleet.wait_for_all().await?;
+    unknown::find(fleet, &job.topic, job.group.as_deref()).await.iter().for_each(unknown::Unknown::warn);
+    Ok(PartialAdmin::new(fleet))
+}
+
 async fn look_up(admin: &PartialAdmin, job: &JobIdArgs) -> Result<Vec<JobStatus>, Failure> {
     admin.admin.job(&job.topic, job.id, job.group.as_deref()).await.map_err(|why| failed("look up", job, &why))
 }
 
-async fn wait(admin: &mut PartialAdmin, job: &JobIdArgs, timeout: Option<Duration>) -> Result<(), Failure> {
-    let began = Instant::now();
-    // A topic has no group until its first consumer starts.
-    let found = loop {
-        let (found, left) =
-            (look_up(admin, job).await?, timeout.unwrap_or(Duration::MAX).saturating_sub(began.elapsed()));
-        if found.len() > 1 {
-            let groups = output::one_line(&found.iter().map(|of| of.group.as_str()).collect::<Vec<_>>().join(", "));
-            return Err(
-                Failure::usage(format!("topic {} has several groups: {groups}", job.topic)).hint("pass --group")
-            );
+async fn wait(fleet: &Fleet, job: &JobIdArgs, limit: Option<Duration>) -> Result<(), Failure> {
+    let (began, mut last_failure) = (Instant::now(), None);
+    let left = |least| limit.unwrap_or(Duration::MAX).saturating_sub(began.elapsed()).max(least);
+    // Without a timeout, a wrong address must not make the command wait for ever.
+    let connect = async {
+        loop {
+            match prepare(fleet, job).await {
+                Err(failure) if limit.is_some() => last_failure = Some(failure),
+                prepared => return prepared,
+            }
+            sleep(POLL).await;
         }
-        if left.is_zero() || found.iter().any(|status| status.state.is_final()) {
-            break found;
-        }
-        sleep(POLL.min(left)).await;
     };
-    print(admin, job, &found)?;
-    match found.first().map_or(TrackedState::Unknown, |status| status.state) {
-        TrackedState::Done => Ok(()),
-        state if state.is_final() => Err(Failure::new("job_failed", format!("job {} is {state}", job.id))),
-        TrackedState::Unknown => Err(Failure::new("timeout", format!("job {} has no record after --timeout", job.id))
-            .hint("it may still be waiting; check the id, and that its consumers use --track")),
-        state => Err(Failure::new("timeout", format!("job {} is still {state} after --timeout", job.id))),
+    let unreachable =
+        || Failure::new("timeout", format!("cannot look up job {}: a broker did not answer within --timeout", job.id));
+    let connected = timeout(left(FIRST_LOOKUP[0]), connect).await;
+    let mut admin = connected.unwrap_or_else(|_| Err(last_failure.unwrap_or_else(unreachable)))?;
+    let mut found = None;
+    if let Ok(group) = timeout(left(FIRST_LOOKUP[1]), group_of(fleet, job)).await {
+        let status = admin.admin.wait_for_job(&job.topic, job.id, &group?, left(FIRST_LOOKUP[1])).await;
+        found = Some(status.map_err(|why| failed("look up", job, &why))?);
+    }
+    print(&mut admin, job, found.as_slice())?;
+    match found.map_or((TrackedState::Unknown, false), |status| (status.state, status.is_partial)) {
+        (TrackedState::Done, is_partial) => {
+            if is_partial {
+                tracing::warn!("an unavailable broker may hold a later run of job {}", job.id);
+            }
+            Ok(())
+        }
+        (state, _) if state.is_final() => Err(Failure::new("job_failed", format!("job {} is {state}", job.id))),
+        (TrackedState::Unknown, true) => Err(unreachable()),
+        (TrackedState::Unknown, _) => {
+            Err(Failure::new("timeout", format!("job {} has no record after --timeout", job.id))
+                .hint("it may still be waiting; check the id, and that its consumers use --track"))
+        }
+        (state, _) => Err(Failure::new("timeout", format!("job {} is still {state} after --timeout", job.id))),
+    }
+}
+
+/// `--group`, or the topic's only group. A topic has none until its first consumer starts.
+async fn group_of(fleet: &Fleet, job: &JobIdArgs) -> Result<String, Failure> {
+    if let Some(group) = &job.group {
+        return Ok(group.clone());
+    }
+    loop {
+        match fleet.client.admin().allow_partial().job(&job.topic, job.id, None).await.as_deref() {
+            Err(why @ (Error::Stopped | Error::Op(OpError::Refused(_))))
+                if fleet.client.fleet().iter().all(|of| of.ready) =>
+            {
+                return Err(failed("look up", job, why));
+            }
+            Ok([]) | Err(_) => sleep(POLL).await,
+            Ok([only]) => return Ok(only.group.clone()),
+            Ok(found) => {
+                let groups = output::one_line(&found.iter().map(|of| of.group.as_str()).collect::<Vec<_>>().join(", "));
+                return Err(
+                    Failure::usage(format!("topic {} has several groups: {groups}", job.topic)).hint("pass --group")
+                );
+            }
+        }
     }
 }
 
 async fn cancel(fleet: &Fleet, admin: &mut PartialAdmin, job: &JobIdArgs) -> Result<(), Failure> {
-    let is_unknown = unknown::find(fleet, &job.topic, None).await.is_some();
-    let cancelled = admin.admin.cancel_job(&job.topic, job.id, job.group.as_deref()).await;
-    if cancelled.map_err(|why| failed("cancel", job, &why))? {
+    let refusal = |message| Failure::new("not_cancelled", message);
+    if unknown::find(fleet, &job.topic, None).await.is_some() {
+        return Err(refusal(format!("topic {} has no job {}", job.topic, job.id)));
+    }
+    let effect = admin.admin.try_cancel_job(&job.topic, job.id, job.group.as_deref()).await;
+    let effect = effect.map_err(|why| failed("cancel", job, &why))?;
+    if effect == Cancellation::Removed {
         return match job.json {
-            true => output::json(&serde_json::json!({ "id": job.id.to_string(), "state": "cancelled" })),
+            true => admin.json(&serde_json::json!({ "id": job.id.to_string(), "state": "cancelled" })),
             false => output::line(&format!("cancelled the scheduled message {}", job.id)),
         };
     }
-    if is_unknown {
-        return Err(Failure::new("not_cancelled", format!("topic {} has no job {}", job.topic, job.id)));
-    }
     let found = look_up(admin, job).await?;
-    let is_in = |state| found.iter().any(|status| status.state == state);
     if !found.is_empty() || job.json {
         print(admin, job, &found)?;
     }
     admin.require_all()?;
-    match () {
-        () if found.is_empty() && !job.json => {
-            output::line(&format!("job {} is cancelled for consumers that use --track", job.id))
+    match effect {
+        Cancellation::Finished => Err(refusal(format!("job {} has already finished", job.id))),
+        Cancellation::Untracked => {
+            Err(refusal(format!("job {} may still run: its consumers do not track jobs", job.id))
+                .hint("the cancellation is stored, and applies once you restart them with --track"))
         }
-        () if is_in(TrackedState::Running) && !job.json => {
+        Cancellation::NotFound => {
+            tracing::warn!("nothing was cancelled: job {} is neither waiting nor running", job.id);
+            Ok(())
+        }
+        _ if job.json => Ok(()),
+        _ if found.is_empty() => output::line(&format!("job {} is cancelled for consumers that use --track", job.id)),
+        _ if found.iter().any(|status| status.state == TrackedState::Running) => {
             output::line("a running handler is stopped within about a second")
         }
-        () if found.is_empty() || is_in(TrackedState::Running) || is_in(TrackedState::Cancelled) => Ok(()),
-        () if is_in(TrackedState::Unknown) => {
-            Err(Failure::new("not_cancelled", format!("job {} may still run: its consumers do not track jobs", job.id))
-                .hint("restart them with --track"))
-        }
-        () => Err(Failure::new("not_cancelled", format!("job {} has already finished", job.id))),
+        _ => Ok(()),
     }
 }
 

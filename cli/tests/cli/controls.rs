@@ -137,6 +137,7 @@ fn a_tracked_job_is_shown_awaited_and_cancelled() {
     for id in [&waiting, &running] {
         eventually(|| fleet.show(id), |job| job["state"] == "cancelled" && job["attempt"] == 1);
     }
+    worker.until_said("it is skipped");
     assert!(worker.lines().iter().filter(|line| line.ends_with("began")).count() <= 1);
     assert_eq!(fleet.run(&format!("job cancel mistyped {done}")).code(), 1);
     let too_late = fleet.run(&format!("job cancel t {done}"));
@@ -145,6 +146,18 @@ fn a_tracked_job_is_shown_awaited_and_cancelled() {
     fleet.0[1].kill();
     let partial = fleet.run(&format!("job cancel t {waiting} --json"));
     assert!(partial.code() == 1 && partial.json()[0]["partial"] == true, "{partial:?}");
+}
+
+#[test]
+fn a_wait_lasts_until_its_timeout_without_a_broker() {
+    require_redis!();
+    let mut fleet = Fleet::new(1);
+    let id = fleet.send("x");
+    fleet.0[0].kill();
+    let began = Instant::now();
+    let said = fleet.run(&format!("job wait t {id} --timeout 3s --wait 100ms"));
+    assert!(said.code() != 0 && began.elapsed() >= Duration::from_secs(3), "{said:?}");
+    assert!(said.err.contains(&fleet.0[0].address()), "{said:?}");
 }
 
 #[test]

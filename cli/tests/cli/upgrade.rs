@@ -71,6 +71,39 @@ fn a_release_handles_the_messages_that_job_controls_leave() {
 }
 
 #[test]
+fn job_records_and_cancellations_work_between_the_builds() {
+    for_each_release(|released| {
+        if !Command::new(released).args(["job", "--help"]).output().unwrap().status.success() {
+            return;
+        }
+        let server = Redis::start();
+        let [old, new] = [released, CURRENT].map(|program| Cli::new(program, &server.address(), Some("shop")));
+        for roles in 0..8 {
+            let [producer, operator, worker] = [1, 2, 4].map(|bit| if roles & bit == 0 { &old } else { &new });
+            let send = |name: &str, words: &str| {
+                producer.run(&format!("send t{roles} --unique {name} {words}"), &[]);
+                flota_tokio::MessageId::of(name.as_bytes()).to_string()
+            };
+            let cancelled = [send("a", "unwanted"), send("b", "unwanted --delay 1")];
+            cancelled.iter().for_each(|id| drop(operator.run(&format!("job cancel t{roles} -g g"), &[id])));
+            // Only this build knows runs, so its operators and workers can use a cancelled name again.
+            let wanted = send(if roles >= 6 { "a" } else { "c" }, "wanted --delay 1");
+            let running = worker.start(&format!("consume t{roles} -g g --track 1h --exec cat"), &[]);
+            eventually(|| new.run(&format!("job show t{roles} -g g"), &[&wanted]), |job| job[0]["result"] == "wanted");
+            for reader in [&old, &new] {
+                let show = |id| reader.run(&format!("job show t{roles} -g g"), &[id]).remove(0);
+                assert_eq!(
+                    (&show(&wanted)["state"], &show(&cancelled[1])["state"]),
+                    (&"done".into(), &"cancelled".into())
+                );
+            }
+            running.signal("TERM");
+            assert!(!running.ended().text().contains("unwanted"), "{roles}");
+        }
+    });
+}
+
+#[test]
 fn a_release_reads_signed_announcements() {
     for_each_release(|released| {
         let (server, port, keys) = (Redis::start(), free_udp_port(), KeyFile::new(&"ab".repeat(32)));

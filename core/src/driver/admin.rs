@@ -76,7 +76,7 @@ pub use snapshot::{
     ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
 };
 pub use tail::{Seen, Tail};
-pub use tracked::{JobStatus, TrackedState};
+pub use tracked::{Cancellation, JobStatus, TrackedState};
 
 /// Entries read at a time.
 const PAGE: usize = 100;

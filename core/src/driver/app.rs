@@ -24,7 +24,7 @@ pub mod listed {
         NoBrokerReady, Overflow, Published, Receipt, Reject, Request, Run, SendReport, Sends, Service, SocketInfo,
         Stopped, Stopper, Subscription, Topic, Worker,
     };
-    pub use crate::driver::{InvalidSetting, JobStatus, Limit, Pool, Recurring, Schedule, TrackedState};
+    pub use crate::driver::{Cancellation, InvalidSetting, JobStatus, Limit, Pool, Recurring, Schedule, TrackedState};
     #[cfg(feature = "lists")]
     pub use crate::driver::{List, Mail, Mails};
     pub use crate::id::BrokerId;

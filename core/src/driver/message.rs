@@ -75,6 +75,8 @@ pub(crate) enum Message {
     WakeAt { after: Duration, ticket: Ticket },
     /// Answered with `Now`.
     Now(Ticket),
+    /// Begins this many runs of jobs. Answered with the first.
+    BeginRuns(u64, Ticket),
     /// Answered with `Timer` when `after` has elapsed from `since`, or from `catch_up` ago if that is later.
     WakeAfter { since: Mono, catch_up: Duration, after: Duration, ticket: Ticket },
     /// Sends all future events to this watcher, until its stream is dropped.
@@ -106,6 +108,8 @@ pub(crate) enum Decision {
     Waive(Verdict),
     /// Release the message, and pause the subscription for this reason.
     Pause(Arc<str>),
+    /// Acknowledge a cancelled job. Only the driver decides this.
+    Skip,
 }
 
 impl Decision {
@@ -182,6 +186,7 @@ pub(crate) enum Completion {
     /// A snapshot of the fleet and the counters.
     Inspected(Box<Inspection>),
     Now(crate::time::Now),
+    Run(crate::topic::run::Run),
     /// The record pair of a name, and a random number.
     Pair(Box<(Pair, u64)>),
     Script(Box<Result<crate::reply::Reply, Fault>>),

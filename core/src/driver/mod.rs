@@ -43,9 +43,9 @@ pub use admin::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
     ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
 };
+pub use admin::{Cancellation, JobStatus, TrackedState};
 pub use admin::{Doctor, Finding, RosterEntry, RosterState};
 pub use admin::{JobList, JobState, ListedJob, ScheduledMessage, ScheduledSelection};
-pub use admin::{JobStatus, TrackedState};
 pub use alarm::{Alarm, Timer};
 #[doc(hidden)]
 pub use client::activity::Activity;

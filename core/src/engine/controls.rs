@@ -2,12 +2,15 @@
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
+use core::time::Duration;
 
 use super::{BrokerView, Engine};
 use crate::id::{BrokerId, DeliveryId, SubId};
 use crate::name::fnv1a;
+use crate::op::{Stale, Verdict};
 use crate::output::Delivery;
-use crate::time::Mono;
+use crate::time::{Mono, Now};
+use crate::topic::run::Run;
 
 impl Engine {
     /// A name that is unique to this start of the process.
@@ -57,6 +60,40 @@ impl Engine {
     /// Makes a subscription ask its brokers whether they are draining.
     pub(crate) fn watch_drains(&mut self, sub: SubId) {
         self.consumers.watch_drains(sub);
+    }
+
+    /// With `keep`, a subscription delivers expired messages too, and records the jobs that its claims dead-letter.
+    pub(crate) fn track(&mut self, sub: SubId, keep: Option<Duration>) {
+        self.consumers.track(sub, keep);
+    }
+
+    /// Acknowledges a cancelled job. It does not count as handled, so a later send of its name is no duplicate.
+    pub(crate) fn skip_cancelled(&mut self, now: Now, delivery: DeliveryId, tell: bool) -> Result<(), Stale> {
+        self.consumers.note_skipped(delivery, true);
+        self.settle(now, delivery, Verdict::Done, tell)
+    }
+
+    /// Acknowledges and reports expired messages, which do not count as handled either.
+    pub(crate) fn skip_expired(&mut self, now: Now, sub: SubId, deliveries: impl Iterator<Item = DeliveryId>) {
+        let mut count = 0;
+        for delivery in deliveries {
+            self.consumers.note_skipped(delivery, false);
+            count += u32::from(self.settle(now, delivery, Verdict::Done, false).is_ok());
+        }
+        if count > 0 {
+            let (consumers, mut cx) = self.lend_consumers();
+            consumers.report_expired(sub, count, &mut cx);
+        }
+    }
+
+    /// The time on the fastest clock of the brokers.
+    pub(crate) fn fleet_time(&self, now: Mono) -> Run {
+        self.producer.fleet_time(now)
+    }
+
+    /// Returns the first of `count` consecutive runs, which follow all that this process has begun.
+    pub(crate) fn begin_runs(&mut self, count: u64, now: Mono) -> Run {
+        self.producer.begin_runs(count, now)
     }
 
     /// Always `false` unless the subscription [watches drains](Self::watch_drains).

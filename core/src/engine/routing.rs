@@ -258,7 +258,7 @@ impl Engine {
         placement.on_ready(broker, identity.store_id(), &mut cx);
         self.tell_why_no_sends(broker);
         let (producer, mut cx) = self.lend_producer();
-        producer.on_ready(broker, at.clone(), &mut cx);
+        producer.on_ready(broker, at.clone(), facts.clock_offset_ms, &mut cx);
         producer.on_primary(broker, &identity, &facts.lineage, &mut cx);
         self.caller.on_broker_ready(broker, at);
         let (broadcasts, mut cx) = self.lend_broadcasts();

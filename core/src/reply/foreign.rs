@@ -100,6 +100,9 @@ impl Entries {
             // A drain adds the first entry id to a message that it appends to a partition.
             fields.retain(|(name, value)| *name != b"origin" || StreamId::parse(value).is_none());
         }
+        if !self.is_foreign(entry) {
+            fields.retain(|(name, _)| *name != b"flota-run");
+        }
         fields
     }
 

@@ -1,6 +1,11 @@
+-- Removes items from a bucket.
+-- KEYS: the bucket's items, bodies and index; if this ends their jobs, the topic's endings. ARGV: the partition, the items.
+-- Reply: how many existed.
 local n = 0
 for i = 2, #ARGV do
-  n = n + redis.call('ZREM', KEYS[1], ARGV[i])
+  local removed = redis.call('ZREM', KEYS[1], ARGV[i])
+  if removed == 1 and KEYS[4] then record_ending(KEYS[4], KEYS[2], ARGV[i], 'cancelled') end
+  n = n + removed
   redis.call('HDEL', KEYS[2], ARGV[i])
 end
 local nx = redis.call('ZRANGE', KEYS[1], 0, 0, 'WITHSCORES')

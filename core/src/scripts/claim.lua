@@ -2,7 +2,8 @@
 -- KEYS: the stream, the dead letters, the group's owners.
 -- ARGV: group, consumer, partition, lease token or ''; the consumer to claim from, '' for all or '@none' for entries
 -- without an owner; the least idle time in ms, cursor, page size, delivery limit; the deliveries that make an entry a
--- suspect, the most suspects to return, 1 if no entry may be passed; then the ids to skip.
+-- suspect, the most suspects to return, 1 if no entry may be passed; then the ids to skip. A consumer that tracks jobs
+-- adds 'track LIFETIME CEILING', as for track.lua.
 -- Reply: {cursor, {{id, deliveries, fields}...}, {dead-lettered ids}, {trimmed ids}}, or {'fenced'}.
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[3], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
 local g, me, from, page = ARGV[1], ARGV[2], ARGV[5], tonumber(ARGV[8])
@@ -15,6 +16,16 @@ local got, dead, lost, room, ordered = {}, {}, {}, tonumber(ARGV[11]), ARGV[12] 
 local bytes, stamp = 0, stamper(KEYS[2], 'dead-ms')
 local is_adopted = not string.find(KEYS[1], 'stream:topic:', 1, true)
 local FLOTA_NAME = '%.' .. string.rep('%x', 16) .. '%.%d+$'
+local function record_death(entry, attempts)
+  local lifetime, ceiling = string.match(ARGV[#ARGV], '^track (%d+) (%d+)$')
+  local job, run = job_of(lifetime and entry[2] or {}, KEYS[1], entry[1])
+  if not job then return end
+  local key, now = string.gsub(KEYS[2], 'stream:topic:(.*):dlq$', 'streaming:mq:job:%1:') .. job, now_ms()
+  if replaces(read_record(key, g, now), run, 'dead', tonumber(ceiling)) then
+    local why = 'the delivery limit was reached, and the last consumer stopped without settling the job'
+    write_record(key, g, run, 'dead ' .. whole(attempts) .. ' -', why, now, now + lifetime, now, redis.call('PTTL', key))
+  end
+end
 for i, p in ipairs(list) do
   if bytes > 8388608 then cursor = '(' .. list[i - 1][1]; break end    -- keeps the reply within the client's limits
   local id, n = p[1], math.min(p[4], 2147483647)                       -- XNACK FATAL sets the largest count
@@ -33,6 +44,7 @@ for i, p in ipairs(list) do
       local d = dead_letter(KEYS[2], id, f, g, ARGV[3], 'deliveries', string.format('%.0f', had + before), tostring(n))
       redis.pcall('XDEL', KEYS[2], '0-0')             -- memory pressure refuses only a first write: this one moves
       if type(redis.pcall('XADD', KEYS[2], '*', unpack(stamp(d)))) == 'string' then redis.call('XACK', KEYS[1], g, id); dead[#dead + 1] = id
+        record_death(e, had + before)
       elseif ordered then cursor = id; break end                       -- refused: it stays pending, and nothing may pass it
     elseif had >= tonumber(ARGV[10]) and room == 0 then
       if ordered then cursor = id; break end

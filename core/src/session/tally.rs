@@ -12,6 +12,8 @@ pub(crate) enum Counted {
     Retried,
     DeadLettered,
     Claimed,
+    #[cfg(feature = "std")]
+    Cancelled,
 }
 
 /// The outcomes that the driver has not collected yet. Machines only add to them, so they affect no decision.
@@ -21,7 +23,7 @@ pub(crate) enum Counted {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally {
     #[cfg(feature = "metrics")]
-    counts: Option<Arc<[AtomicU64; 4]>>,
+    counts: Option<Arc<[AtomicU64; 5]>>,
 }
 
 /// The messages in flight and the partition leases of one subscription.

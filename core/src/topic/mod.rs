@@ -7,6 +7,7 @@ pub mod lease;
 pub(crate) mod partitions;
 pub(crate) mod registry;
 pub(crate) mod retention;
+pub(crate) mod run;
 pub(crate) mod stored;
 mod trace;
 

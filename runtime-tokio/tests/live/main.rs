@@ -36,6 +36,7 @@ mod identity;
 mod idle_queues;
 #[cfg(feature = "lists")]
 mod imqueue;
+mod job_runs;
 #[cfg(feature = "lists")]
 mod keyspace;
 mod leaks;

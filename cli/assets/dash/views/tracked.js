@@ -10,12 +10,16 @@ import { badge, card, empty, prose, table } from '../widgets.js';
 /** The level and the label of each state. @type {Record<TrackedState, [Level, string]>} */
 const STATES = {
   unknown: ['info', 'No record'],
+  scheduled: ['info', 'Scheduled'],
+  waiting: ['info', 'Waiting'],
   running: ['info', 'Running'],
   stalled: ['warn', 'Stalled'],
   retrying: ['warn', 'Retrying'],
   done: ['ok', 'Done'],
   dead: ['error', 'Dead'],
   cancelled: ['info', 'Cancelled'],
+  expired: ['warn', 'Expired'],
+  replaced: ['info', 'Replaced'],
 };
 
 /**
@@ -36,7 +40,7 @@ export function statusCard(topic, job, status) {
     { label: 'Result or error', style: 'text.full', cell: (it) => text(it.error ?? result(it)) },
   ];
   if (status.allow_changes) columns.push({ label: 'Action', style: 'num.action', cell: (it) => cancelButton(topic, job.id, it) });
-  const note = 'A job has no record while it waits, after its record has expired, and in a group that does not track its jobs.';
+  const note = 'A job has no record while it waits without a unique name, after its record has expired, and in a group that does not track its jobs.';
   return card(`Job ${job.id}`, null,
     job.groups.length > 0 ? table('Status', columns, job.groups, (it) => ({ key: it.group })) : empty('The topic has no group'),
     job.groups.some((it) => it.state === 'unknown') && h('div.toolbar.muted', null, note));
@@ -59,12 +63,12 @@ function result({ result: payload }) {
  * @param {TrackedGroup} job
  */
 export function cancelButton(topic, id, { group, state }) {
-  if (['done', 'dead', 'cancelled'].includes(state)) return null;
+  if (['done', 'dead', 'cancelled', 'expired', 'replaced'].includes(state)) return null;
   const text = `Group ${group} skips job ${id}, or stops its handler. Only consumers that track their jobs do so.`;
   const question = { title: 'Cancel this job?', text, button: 'Cancel job', isDestructive: true };
-  const describe = (/** @type {{ state: TrackedState }} */ after) => {
-    if (after.state === 'unknown') return `The job may still run: the consumers of ${group} do not track their jobs.`;
-    return ['done', 'dead'].includes(after.state) ? 'Nothing was cancelled: the job has already finished.' : 'Cancelled the job.';
+  const describe = (/** @type {{ effect: 'none' | 'untracked' | 'cancelled' }} */ after) => {
+    if (after.effect === 'untracked') return `The job may still run: the consumers of ${group} do not track their jobs.`;
+    return after.effect === 'none' ? 'Nothing was cancelled: the job has already finished.' : 'Cancelled the job.';
   };
   const onclick = () => change('api/jobs/cancel', { topic, group, id }, question, describe);
   return h('button.small.risky', { key: 'cancel', 'aria-label': `Cancel ${id} in ${group}`, onclick }, 'Cancel');

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::{ConnectInfo, State};
-use flota_tokio::{JobStatus, MessageId};
+use flota_tokio::{Cancellation, JobStatus, MessageId};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -49,9 +49,13 @@ pub(super) async fn cancel(State(app): State<Arc<App>>, ConnectInfo(peer): Peer,
     let (reading, admin) = (app.readings.latest().await?, available_admin(&app.client)?);
     apply(app, peer, format!("cancel job {id} of group {group} of topic {topic}"), Some(topic.clone()), async move {
         known(&reading, &topic, Some(&group))?;
-        admin.cancel_job(&topic, id, Some(&group)).await?;
+        let effect = match admin.try_cancel_job(&topic, id, Some(&group)).await? {
+            Cancellation::Finished | Cancellation::NotFound => "none",
+            Cancellation::Untracked => "untracked",
+            _ => "cancelled",
+        };
         let state = admin.job(&topic, id, Some(&group)).await?.first().map(|status| status.state.to_string());
-        Ok(json!({ "state": state, "missed": missed(&admin) }))
+        Ok(json!({ "state": state, "effect": effect, "missed": missed(&admin) }))
     })
     .await
 }

@@ -16,7 +16,7 @@ use crate::key::{self, Key};
 use crate::name::is_name;
 use crate::reply::{Entries, StreamId, Writer};
 use crate::script::Script;
-use crate::topic::stored;
+use crate::topic::{run, stored};
 
 /// A message that a consumer group rejected or failed to process, stored in the topic's dead-letter stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -296,6 +296,7 @@ impl Broker {
         let (target, group) = destination(topic, partition, group);
         let mut args = alloc::vec![Arg::Text(group.into()), Arg::from(partition)];
         args.extend(entries.iter().map(|id| Arg::Id(*id)));
+        args.push(Arg::Text(alloc::format!("run {}", self.admin.begin_runs(entries.len()).await?).into()));
         let keys = alloc::vec![key::dead_letters(topic), target];
         let eval = Eval { script: Script::Replay, keys, args };
         self.read(Command::Eval(eval.into(), By::Sha1), parse::replayed).await
@@ -309,7 +310,11 @@ impl Broker {
             return Ok(false);
         }
         let (target, group) = destination(topic, letter.partition, &letter.group);
-        self.append_oversized(&target, group, replayed_fields(&found)).await?;
+        let mut fields = replayed_fields(&found);
+        if !group.is_empty() {
+            fields.splice(2..2, [run::REPLAYED.into(), super::word(self.admin.begin_runs(1).await?)]);
+        }
+        self.append_oversized(&target, group, fields).await?;
         self.delete(topic, &[letter.entry]).await.map(|_| true)
     }
 

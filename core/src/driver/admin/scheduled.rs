@@ -37,7 +37,7 @@ impl Broker {
         let mut cancelled = 0u64;
         for partition in self.partitions_with_scheduled(topic).await? {
             let bucket = key::delay_bucket(topic, partition);
-            let keys = [bucket.items, bucket.bodies, bucket.index];
+            let keys = [bucket.items, bucket.bodies, bucket.index, key::endings(topic)];
             for chunk in messages.chunks(super::PAGE) {
                 let mut args = alloc::vec![Arg::from(partition)];
                 args.extend(chunk.iter().map(|id| Arg::Text(format!("{id}").into())));

@@ -300,7 +300,7 @@ impl Broker {
         let mut cancelled = 0u64;
         for (partition, ids) in by_partition {
             let bucket = key::delay_bucket(topic, partition);
-            let keys = [bucket.items, bucket.bodies, bucket.index];
+            let keys = [bucket.items, bucket.bodies, bucket.index, key::endings(topic)];
             for ids in ids.chunks(PAGE) {
                 let mut args = alloc::vec![Arg::from(partition)];
                 args.extend(ids.iter().map(|id| Arg::Text(id.to_string().into())));

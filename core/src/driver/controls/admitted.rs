@@ -3,6 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -17,6 +18,7 @@ use crate::op::Verdict;
 use crate::output::Delivery;
 use crate::sync::Arc;
 use crate::time::Mono;
+use crate::topic::run::Run;
 
 pub(super) const UNSTARTED: Verdict = Verdict::Release { started: false };
 
@@ -36,7 +38,7 @@ pub(super) enum Interruption {
 
 struct Job {
     /// `None` unless the job is tracked.
-    id: Option<MessageId>,
+    id: Option<(MessageId, Run)>,
     broker: BrokerId,
     attempt: u32,
     progress: Option<u8>,
@@ -55,8 +57,18 @@ pub(super) struct Admitted {
 
 impl Job {
     fn record(&self, source: &Arc<Source>, state: &'static str, text: Bytes) -> Option<Record> {
-        let (id, source) = (self.id.filter(|_| !self.is_settled)?, Arc::clone(source));
-        Some(Record { source, broker: self.broker, id, state, attempt: self.attempt, progress: self.progress, text })
+        let ((id, run), source) = (self.id.filter(|_| !self.is_settled)?, Arc::clone(source));
+        Some(Record {
+            source,
+            broker: self.broker,
+            id,
+            run,
+            state,
+            attempt: self.attempt,
+            progress: self.progress,
+            text,
+            wait: Duration::ZERO,
+        })
     }
 
     /// The state and the text that a decision leaves in the record.
@@ -96,7 +108,7 @@ impl Admitted {
     /// Passes messages to the application.
     pub(super) fn admit(&mut self, mut deliveries: Vec<Delivery>, now: Mono) {
         for delivery in &deliveries {
-            let id = self.source.tracked_id(delivery);
+            let id = self.source.tracked(delivery);
             if id.is_some() {
                 self.refresh_at.get_or_insert(now + REFRESH);
             }
@@ -126,14 +138,21 @@ impl Admitted {
         let Some(job) = self.jobs.get_mut(&delivery) else { return decision };
         let interruption = job.interruption.filter(|_| !matches!(decision, Decision::Verdict(Verdict::Done)));
         let (decision, (state, text)) = match interruption {
-            Some(Interruption::Cancelled) => (Decision::Verdict(Verdict::Done), ("cancelled", Bytes::new())),
+            Some(Interruption::Cancelled) => (Decision::Skip, ("cancelled", Bytes::new())),
             Some(Interruption::PermitLost) => (Decision::Verdict(UNSTARTED), ("retrying", Bytes::new())),
             None => {
                 let outcome = job.id.map(|_| job.outcome(&decision, self.source.spec.max_deliveries));
                 (decision, outcome.unwrap_or_default())
             }
         };
-        job.record(&self.source, state, text).into_iter().for_each(|record| records.push(record));
+        if let Some(record) = job.record(&self.source, state, text) {
+            let wait = if state == "retrying" {
+                wait_of(&decision).unwrap_or(self.source.spec.retry_cap)
+            } else {
+                Duration::ZERO
+            };
+            records.push(Record { wait, ..record });
+        }
         job.is_settled = true;
         if has_returned {
             self.jobs.remove(&delivery);
@@ -153,10 +172,11 @@ impl Admitted {
         let Some(job) = self.jobs.get_mut(&delivery).filter(|job| job.interruption < Some(why)) else { return false };
         job.interruption = Some(why);
         self.source.signals.interrupt(delivery);
-        if self.queue.interrupt(delivery)
-            && let Decision::Verdict(verdict) = self.settle(delivery, Decision::Verdict(UNSTARTED), true, records)
-        {
-            let _ = io.engine.settle(io.now, delivery, verdict, false);
+        if self.queue.interrupt(delivery) {
+            let _ = match self.settle(delivery, Decision::Verdict(UNSTARTED), true, records) {
+                Decision::Skip => io.engine.skip_cancelled(io.now, delivery, false),
+                _ => io.engine.settle(io.now, delivery, UNSTARTED, false),
+            };
         }
         true
     }
@@ -173,7 +193,7 @@ impl Admitted {
 
     pub(super) fn on_cancelled(&mut self, delivery: DeliveryId, records: &mut FinalRecords, io: &mut Io<'_>) {
         let id = self.jobs.get(&delivery).filter(|job| !job.is_settled).and_then(|job| job.id);
-        if let Some(id) = id.filter(|_| self.interrupt(delivery, Interruption::Cancelled, records, io)) {
+        if let Some((id, _)) = id.filter(|_| self.interrupt(delivery, Interruption::Cancelled, records, io)) {
             io.report(self.source.cancelled(id, "its handler is stopped"));
         }
     }
@@ -206,5 +226,14 @@ impl Admitted {
         for job in core::mem::take(&mut self.jobs).into_values() {
             job.record(&self.source, "retrying", Bytes::new()).into_iter().for_each(|record| records.push(record));
         }
+    }
+}
+
+/// How long a message waits after a decision, or `None` for the group's backoff.
+fn wait_of(decision: &Decision) -> Option<Duration> {
+    match decision {
+        Decision::Snooze(after) => Some(*after),
+        Decision::Verdict(Verdict::Retry { after, .. }) | Decision::Waive(Verdict::Retry { after, .. }) => *after,
+        _ => Some(Duration::ZERO),
     }
 }

@@ -5,8 +5,6 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
-
 use super::Source;
 use super::io::{GateTag, Io, Tag};
 use super::script::{Fault, Response};
@@ -15,8 +13,6 @@ use super::tracking::{self, FinalRecords, Record};
 use super::waiting::{Waiting, set_counted};
 use crate::diagnostic::Diagnostic;
 use crate::id::{BrokerId, DeliveryId};
-use crate::op::Verdict;
-use crate::output::Delivery;
 use crate::sync::Arc;
 use crate::time::Mono;
 
@@ -87,8 +83,9 @@ impl Checks {
             let (source, number) = (&self.source, self.started);
             let uncounted = messages.iter_mut().filter(|message| needs_round_trip || !message.is_counted());
             let counts = set_counted(uncounted, true, source, || Tag::Gate(source.sub, GateTag::Counts(number)), io);
-            let record =
-                |Waiting { delivery, .. }: &Waiting| Some((delivery.delivery, record(source, delivery, "running")?));
+            let record = |Waiting { delivery, .. }: &Waiting| {
+                Some((delivery.delivery, Record::of(source, delivery, "starting")?))
+            };
             let (tracked, records): (Vec<_>, Vec<_>) = messages.iter().filter_map(record).unzip();
             let has_second = tracking::ask_for_marks(&records, || Tag::Gate(source.sub, GateTag::Marks(number)), io);
             let has_failed = tracking::write(records, |_| Tag::Gate(source.sub, GateTag::Start(number)), io).is_err();
@@ -111,11 +108,7 @@ impl Checks {
         let positions = tracking::cancelled(response, &self.source, io).unwrap_or_default();
         let cancelled: Vec<_> = positions.iter().filter_map(|at| check.tracked.get(*at)).collect();
         for Waiting { delivery, .. } in check.messages.extract_if(.., |of| cancelled.contains(&&of.delivery.delivery)) {
-            let _ = io.engine.settle(io.now, delivery.delivery, Verdict::Done, false);
-            if let Some(record) = record(&self.source, &delivery, "cancelled") {
-                io.report(self.source.cancelled(record.id, "it is skipped"));
-                records.push(record);
-            }
+            records.skip(&self.source, &delivery, io);
         }
     }
 
@@ -130,9 +123,4 @@ impl Checks {
         self.token_life = (age * 2).clamp(TOKEN_LIFE[0], TOKEN_LIFE[1]);
         if is_valid { &mut out.passed } else { &mut out.failed }.extend(check.messages);
     }
-}
-
-fn record(source: &Arc<Source>, delivery: &Delivery, state: &'static str) -> Option<Record> {
-    let (id, &Delivery { broker, attempt, .. }) = (source.tracked_id(delivery)?, delivery);
-    Some(Record { source: Arc::clone(source), broker, id, state, attempt, progress: None, text: Bytes::new() })
 }

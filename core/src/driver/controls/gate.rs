@@ -16,8 +16,9 @@ use super::io::{GateTag, Io, Tag};
 use super::limiter::{Decided, Limiter, RETRY};
 use super::pool::Member;
 use super::presence::Presence;
+use super::screen::Screen;
 use super::script::Response;
-use super::tracking::{self, FinalRecords};
+use super::tracking::{self, FinalRecords, Record};
 use super::waiting::{Queued, Waiting, set_counted};
 use crate::diagnostic::Diagnostic;
 use crate::driver::message::Queue;
@@ -45,6 +46,10 @@ pub(super) struct Gate {
     waiting: VecDeque<Waiting>,
     /// The messages of an ordered group that are over the rate of their key, each with the end of its wait.
     postponed: Vec<(Mono, Waiting)>,
+    /// The expired messages, until the next pass.
+    expired: Vec<Waiting>,
+    /// `None` unless the group has both tracking and a rate.
+    screen: Option<Screen>,
     limiter: Limiter,
     /// The messages between the limits and the start check, with the time of their tokens.
     cleared: Vec<(Vec<Waiting>, Option<Mono>)>,
@@ -67,10 +72,13 @@ pub(super) struct Gate {
 impl Gate {
     pub(super) fn new(source: Source, queue: Arc<Queue>, prefetch: Prefetch) -> Self {
         let source = Arc::new(source);
+        let has_rate = source.settings.limits.iter().any(|limit| limit.per_second().is_some());
         Self {
             queued: Queued::default(),
             waiting: VecDeque::new(),
             postponed: Vec::new(),
+            expired: Vec::new(),
+            screen: (has_rate && source.settings.track.is_some()).then(Screen::default),
             limiter: Limiter::new(&source.settings.limits, &source),
             cleared: Vec::new(),
             checks: Checks::new(&source),
@@ -104,9 +112,11 @@ impl Gate {
         self.prefetch.0 = prefetch;
     }
 
-    pub(super) fn on_delivery(&mut self, delivery: Delivery, had_waited: bool, now: Mono) {
-        self.backlog.0 = had_waited;
-        self.waiting.push_back(self.queued.on_delivery(delivery, now));
+    pub(super) fn on_delivery(&mut self, delivery: Delivery, engine: &Engine, now: Mono) {
+        self.backlog.0 = engine.had_waited(delivery.delivery);
+        let has_expired = self.source.settings.track.is_some() && engine.has_expired(&delivery, now);
+        let message = self.queued.on_delivery(delivery, now);
+        if has_expired { self.expired.push(message) } else { self.waiting.push_back(message) }
     }
 
     /// Whether the engine has fetched messages without delivering them.
@@ -145,6 +155,15 @@ impl Gate {
                 self.checks.on_marks(number, response, records, io);
                 self.checks.on_reply(number, &mut checked, io.now.mono);
             }
+            GateTag::Screen(asked) => {
+                self.screen.iter_mut().for_each(|screen| screen.on_reply(response.broker, io.now.mono));
+                for job in tracking::cancelled(response, &self.source, io).into_iter().flatten() {
+                    let at = self.waiting.iter().position(|of| Some(&of.delivery.delivery) == asked.get(job));
+                    if let Some(message) = at.and_then(|at| self.waiting.remove(at)) {
+                        records.skip(&self.source, &message.delivery, io);
+                    }
+                }
+            }
             GateTag::Refresh(jobs) => {
                 let positions = tracking::cancelled(response, &self.source, io).unwrap_or_default();
                 for job in positions.into_iter().filter_map(|at| jobs.get(at)) {
@@ -152,18 +171,18 @@ impl Gate {
                 }
             }
         }
-        self.on_decided(decided, io);
+        self.on_decided(decided, records, io);
         self.on_checked(checked, io.now.mono);
     }
 
-    fn on_decided(&mut self, decided: Decided, io: &mut Io<'_>) {
+    fn on_decided(&mut self, decided: Decided, records: &mut FinalRecords, io: &mut Io<'_>) {
         self.cleared.extend(decided.passed);
         self.put_back(decided.refused);
         for (message, wait) in decided.postponed {
             if self.source.spec.order == Order::None {
                 // A snooze is rounded down to milliseconds.
                 let after = wait.saturating_add(Duration::from_millis(1));
-                let _ = io.engine.snooze(io.now, message.delivery.delivery, after, false);
+                records.snooze(&self.source, &message.delivery, after, io);
                 self.snoozed_until = self.snoozed_until.max(io.now.mono + after + SNOOZE_LAG);
             } else {
                 self.postponed.push((io.now.mono + wait, message));
@@ -233,14 +252,18 @@ impl Gate {
             self.put_back(starting);
         }
         self.admitted.refresh(io);
-        self.give_way(io);
+        self.give_way(records, io);
         let pool = self.source.settings.pool.as_ref();
         let demand = self.queue.demand(pool.is_some()).saturating_sub(self.starting() + self.limiter.in_round());
         let room = self.room(io).min(demand);
-        let (startable, expects_more) = match self.limiter.round_began() {
+        let (mut startable, mut expects_more) = match self.limiter.round_began() {
             Some(began) => (0, now < began + SLOW_ROUND && !self.waiting.is_empty()),
             None => (room.min(self.waiting.len()), room > self.waiting.len() && now < self.backlog.1),
         };
+        if let Some(screen) = self.screen.as_mut().filter(|_| startable > 0) {
+            let passed = screen.passed(&self.waiting, &self.source, io);
+            (startable, expects_more) = (startable.min(passed), expects_more || passed < startable);
+        }
         let (sub, weight, used) = (self.source.sub, pool.map_or(1, |(_, weight)| *weight), self.used());
         let used = used + self.limiter.in_round();
         Member { sub, weight, used, startable, expects_more, granted: 0, ahead: usize::MAX }
@@ -248,7 +271,7 @@ impl Gate {
 
     /// Returns the waiting messages that would hold up a pause of the group or a drain. An ordered group would get them
     /// back at once.
-    fn give_way(&mut self, io: &mut Io<'_>) {
+    fn give_way(&mut self, records: &mut FinalRecords, io: &mut Io<'_>) {
         let now = io.now.mono;
         let is_due = self.review_at.take_if(|at| *at <= now).is_some();
         if self.waiting.is_empty() || self.source.spec.order != Order::None {
@@ -261,7 +284,7 @@ impl Gate {
             let before = self.waiting.len();
             self.waiting.retain(|Waiting { delivery, since, .. }| {
                 let holds_up = *since + DRAIN[0] <= now && io.engine.is_on_draining_broker(delivery.delivery);
-                !holds_up || io.engine.snooze(io.now, delivery.delivery, DRAIN[1], false).is_err()
+                !holds_up || !records.snooze(&self.source, delivery, DRAIN[1], io)
             });
             if self.waiting.len() < before {
                 self.snoozed_until = self.snoozed_until.max(now + DRAIN[1] + SNOOZE_LAG);
@@ -274,19 +297,21 @@ impl Gate {
     }
 
     /// The second part: begins a round, and uncounts the messages that have to wait. Returns whether there were any.
-    pub(super) fn begin(&mut self, member: &Member, io: &mut Io<'_>) -> bool {
+    pub(super) fn begin(&mut self, member: &Member, records: &mut FinalRecords, io: &mut Io<'_>) -> bool {
         let now = io.now.mono;
         if member.granted > 0 {
             let mut messages: Vec<Waiting> = self.waiting.drain(..member.granted).collect();
-            // The engine drops and reports a released message that has expired.
-            let expired = messages.extract_if(.., |of| !of.is_counted() && io.engine.has_expired(&of.delivery, now));
-            let (expired, mut decided) = (expired.collect(), Decided::default());
-            self.settle_released(expired, io);
+            let expired = messages.extract_if(.., |of| of.since < now && io.engine.has_expired(&of.delivery, now));
+            self.expired.extend(expired);
+            let mut decided = Decided::default();
             self.limiter.begin(messages, self.used(), &mut decided, io);
-            self.on_decided(decided, io);
+            self.on_decided(decided, records, io);
             self.backlog.1 =
                 if self.backlog.0 && self.source.settings.pool.is_some() { now + NEXT_READ } else { Mono(0) };
         }
+        let expired = self.expired.iter().filter_map(|of| Record::of(&self.source, &of.delivery, "expired"));
+        expired.for_each(|record| records.push(record));
+        io.engine.skip_expired(io.now, self.source.sub, self.expired.drain(..).map(|of| of.delivery.delivery));
         let is_slow = self.limiter.round_began().is_some_and(|began| began + SLOW_ROUND <= now);
         let is_closed = is_slow || self.source.settings.pool.is_some() || self.room(io) == 0;
         let mut queued = self.queued.review(self.source.sub, is_closed || !self.postponed.is_empty(), io);
@@ -344,6 +369,7 @@ impl Gate {
             Some(self.backlog.1),
             slow,
             self.review_at,
+            self.screen.as_ref().and_then(Screen::deadline),
             self.admitted.deadline(),
             self.presence.deadline(),
         ];

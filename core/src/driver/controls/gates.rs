@@ -95,6 +95,7 @@ impl Gates {
         if settings.may_hold() {
             engine.watch_drains(sub);
         }
+        engine.track(sub, settings.track);
         let consumer = engine.consumer_name(sub).unwrap_or_default();
         self.gates.insert(sub, Gate::new(Source { sub, spec, consumer, settings, signals }, queue, prefetch));
         self.has_changed = true;
@@ -115,9 +116,8 @@ impl Gates {
     }
 
     pub(in crate::driver) fn on_delivery(&mut self, engine: &Engine, now: Mono, delivery: Delivery) {
-        let had_waited = engine.had_waited(delivery.delivery);
         if let Some(gate) = self.gate(delivery.sub) {
-            gate.on_delivery(delivery, had_waited, now);
+            gate.on_delivery(delivery, engine, now);
         }
     }
 
@@ -264,7 +264,7 @@ impl Gates {
         });
         let mut has_uncounted = false;
         for (gate, member) in self.gates.values_mut().zip(&members) {
-            has_uncounted |= gate.begin(member, io);
+            has_uncounted |= gate.begin(member, &mut self.records, io);
         }
         // A job's final record precedes the first record of its next attempt.
         self.records.flush(io);

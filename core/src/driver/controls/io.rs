@@ -39,6 +39,8 @@ pub(super) enum GateTag {
     Start(u64),
     /// The cancel marks of a start check, on a second broker.
     Marks(u64),
+    /// The cancel marks of these waiting messages.
+    Screen(Vec<DeliveryId>),
     /// The records or the cancel marks of these running jobs.
     Refresh(Vec<DeliveryId>),
 }

@@ -16,6 +16,7 @@ mod pool;
 mod presence;
 mod recur;
 mod schedule;
+mod screen;
 mod script;
 mod signals;
 mod tokens;
@@ -39,9 +40,9 @@ pub(in crate::driver) use presence::Registration;
 pub use recur::Recurring;
 pub use schedule::Schedule;
 pub(crate) use script::Fault;
-pub(in crate::driver) use script::{EXPIRING, word};
+pub(in crate::driver) use script::{EXPIRING, Lua, ScriptCall, word};
 use signals::Signals;
-pub(in crate::driver) use tracking::MAX_TEXT;
+pub(in crate::driver) use tracking::{MAX_TEXT, cancelled_positions, find_cancelled};
 
 use super::message::Mailbox;
 use crate::diagnostic::Diagnostic;
@@ -50,6 +51,7 @@ use crate::name::MessageId;
 use crate::op::Sub;
 use crate::output::Delivery;
 use crate::sync::Arc;
+use crate::topic::run::{Run, is_reusable};
 
 /// The range of the time for which records are kept.
 const TRACKING: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(366 * 86_400)];
@@ -155,13 +157,18 @@ impl Source {
         &self.spec.group
     }
 
-    /// The id of a message's record. Another program's entry may have none.
-    fn tracked_id(&self, delivery: &Delivery) -> Option<MessageId> {
-        self.settings.track.and_then(|_| MessageId::parse(delivery.id()))
+    /// The id and the run of a message's record. Another program's entry may have no id.
+    fn tracked(&self, delivery: &Delivery) -> Option<(MessageId, Run)> {
+        let id = self.settings.track.and_then(|_| MessageId::parse(delivery.id()))?;
+        let is_first = !delivery.retry && (!is_reusable(id) || delivery.batch.is_foreign(delivery.index as usize));
+        Some((
+            id,
+            if is_first { Run::FIRST } else { Run::of(|name| delivery.field(name.as_bytes()), delivery.entry()) },
+        ))
     }
 
     fn cancelled(&self, id: MessageId, effect: &str) -> Diagnostic {
         let (topic, group) = (self.topic(), self.group());
-        Diagnostic::info("job_cancelled", format!("job {id} of {topic} was cancelled: in group {group}, {effect}"))
+        Diagnostic::warning("job_cancelled", format!("job {id} of {topic} was cancelled: in group {group}, {effect}"))
     }
 }

@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 
 use crate::engine::Engine;
 use crate::id::BrokerId;
+use crate::mutant::Mutant;
 use crate::name::{fnv1a, weigh};
 use crate::time::Mono;
 
@@ -32,10 +33,12 @@ pub(super) struct RecordBrokers {
     missing: BTreeMap<u64, Mono>,
     /// From when the client's view of the fleet is complete enough to choose a pair. `None` while brokers are connecting.
     known_at: Option<Mono>,
+    omits_second: bool,
 }
 
 impl RecordBrokers {
     pub(super) fn update(&mut self, engine: &Engine, now: Mono) {
+        self.omits_second = engine.is_mutant(Mutant::OneRecordBroker);
         let ready = |leaving| engine.fleet().filter(move |broker| broker.ready && broker.leaving == leaving);
         // Processes stop reading a departed broker at different times, and new ones never learn of it.
         let brokers = ready(ready(false).next().is_none());
@@ -69,7 +72,7 @@ impl RecordBrokers {
         let name = fnv1a(name.as_bytes());
         let weighted = || self.stores.iter().map(|(store, broker)| (weigh(*store, name), *broker));
         let first = weighted().max();
-        let second = weighted().filter(|other| Some(*other) != first).max();
+        let second = weighted().filter(|other| Some(*other) != first && !self.omits_second).max();
         first.into_iter().chain(second).map(|(_, broker)| broker).collect()
     }
 

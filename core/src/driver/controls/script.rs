@@ -27,7 +27,7 @@ pub(in crate::driver) struct Lua {
 pub(in crate::driver) static EXPIRING: Lua = Lua::new(include_str!("scripts/expiring.lua"));
 
 impl Lua {
-    pub(super) const fn new(text: &'static str) -> Self {
+    pub(in crate::driver) const fn new(text: &'static str) -> Self {
         Self { text, sha1: OnceLock::new() }
     }
 

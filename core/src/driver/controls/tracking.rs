@@ -12,21 +12,28 @@ use bytes::Bytes;
 use super::Source;
 use super::io::{Io, Tag};
 use super::limiter::RETRY;
-use super::script::{Fault, Lua, Response, numbers, word};
+use super::script::{Fault, Lua, Response, ScriptCall, numbers, word};
 use crate::diagnostic::Diagnostic;
 use crate::id::BrokerId;
 use crate::key;
+use crate::mutant::Mutant;
 use crate::name::MessageId;
+use crate::output::Delivery;
+use crate::reply::Reply;
 use crate::sync::Arc;
 use crate::time::Mono;
+use crate::topic::run::Run;
 
 static TRACK: Lua = Lua::new(concat!(
     include_str!("../../scripts/lib/namespace.lua"),
     include_str!("../../scripts/lib/memory.lua"),
+    include_str!("../../scripts/lib/run.lua"),
+    include_str!("../../scripts/lib/record.lua"),
+    include_str!("../../scripts/lib/marks.lua"),
     include_str!("scripts/track.lua")
 ));
 
-static MARKED: Lua = Lua::new(include_str!("scripts/marked.lua"));
+static MARKED: Lua = Lua::new(concat!(include_str!("../../scripts/lib/marks.lua"), include_str!("scripts/marked.lua")));
 
 /// How often a running job's record is written again, which also finds its cancel mark.
 pub(super) const REFRESH: Duration = Duration::from_secs(1);
@@ -44,11 +51,24 @@ pub(super) struct Record {
     pub(super) source: Arc<Source>,
     pub(super) broker: BrokerId,
     pub(super) id: MessageId,
+    pub(super) run: Run,
     pub(super) state: &'static str,
     pub(super) attempt: u32,
     pub(super) progress: Option<u8>,
     /// The result or the error.
     pub(super) text: Bytes,
+    /// The longest time until the job's next delivery, which the record must outlast.
+    pub(super) wait: Duration,
+}
+
+impl Record {
+    /// The record of a message that no handler has, if it is tracked.
+    pub(super) fn of(source: &Arc<Source>, delivery: &Delivery, state: &'static str) -> Option<Self> {
+        let ((id, run), source) = (source.tracked(delivery)?, Arc::clone(source));
+        let attempt = delivery.attempt.saturating_sub(matches!(state, "waiting" | "expired").into());
+        let (broker, text) = (delivery.broker, Bytes::new());
+        Some(Self { source, broker, id, run, state, attempt, progress: None, text, wait: Duration::ZERO })
+    }
 }
 
 /// Writes records of one subscription and one broker, which are all running or all final. Returns them if no broker is ready.
@@ -61,16 +81,24 @@ pub(super) fn write(
     let Some(broker) = io.brokers.or_other(io.engine, *broker) else { return Err(records) };
     let mut keys = alloc::vec![key::cancel_marks(source.topic())];
     keys.extend(records.iter().map(|record| key::job(source.topic(), record.id)));
-    let least = if *state == "running" { RUNNING_LIFE } else { Duration::ZERO };
+    let least = if matches!(*state, "starting" | "running") { RUNNING_LIFE } else { Duration::ZERO };
     let lifetime = source.settings.track.unwrap_or_default().max(least);
+    let (usual, has_runs) = (word(lifetime.as_millis()), !io.engine.is_mutant(Mutant::OldRecordKept));
     let jobs = records.iter().flat_map(|record| {
         let figures = match record.progress {
             Some(percent) => format!("{} {percent}", record.attempt),
             None => format!("{} -", record.attempt),
         };
-        [word(record.id), record.state.into(), figures.into(), record.text.clone()]
+        let run = if record.run > Run::FIRST && has_runs { word(record.run) } else { "0".into() };
+        let lifetime = if record.wait.is_zero() {
+            usual.clone()
+        } else {
+            word(lifetime.saturating_add(record.wait).as_millis().min(1 << 50))
+        };
+        [run, record.state.into(), figures.into(), lifetime, record.text.clone()]
     });
-    let call = TRACK.call(&keys, [word(source.group()), word(lifetime.as_millis())].into_iter().chain(jobs));
+    let ceiling = io.engine.fleet_time(io.now.mono).ceiling();
+    let call = TRACK.call(&keys, [word(source.group()), word(ceiling)].into_iter().chain(jobs));
     io.send(broker, call, tag(records));
     Ok(())
 }
@@ -81,9 +109,27 @@ pub(super) fn ask_for_marks(records: &[Record], tag: impl FnOnce() -> Tag, io: &
     let Some((first, broker)) = records.first().and_then(|of| Some((of, io.brokers.next_to(of.broker)?))) else {
         return false;
     };
-    let args = [word(first.source.group())].into_iter().chain(records.iter().map(|record| word(record.id)));
-    io.send(broker, MARKED.call(&[key::cancel_marks(first.source.topic())], args), tag());
+    if io.engine.is_mutant(Mutant::OneRecordBroker) {
+        return false;
+    }
+    let jobs = records.iter().map(|record| (record.id, record.run));
+    io.send(broker, find_cancelled(first.source.topic(), first.source.group(), jobs), tag());
     true
+}
+
+/// The call that asks a broker which of these runs are cancelled.
+pub(in crate::driver) fn find_cancelled(
+    topic: &str,
+    group: &str,
+    jobs: impl Iterator<Item = (MessageId, Run)>,
+) -> ScriptCall {
+    let jobs = jobs.flat_map(|(id, run)| [word(id), if run > Run::FIRST { word(run) } else { "0".into() }]);
+    MARKED.call(&[key::cancel_marks(topic)], [word(group)].into_iter().chain(jobs))
+}
+
+/// The positions of the cancelled jobs, from the reply to a write or to [`find_cancelled`].
+pub(in crate::driver) fn cancelled_positions(reply: &Reply) -> Vec<usize> {
+    numbers(reply).iter().skip(1).map(|position| position.saturating_sub(1) as usize).collect()
 }
 
 /// The positions of the cancelled jobs in a call. Warns if the broker did not store the records.
@@ -94,7 +140,7 @@ pub(super) fn cancelled(response: &Response, source: &Source, io: &mut Io<'_>) -
         let broker = io.engine.fleet().find(|of| of.id == response.broker).map(|of| of.address.clone());
         io.warn(not_recorded(source, response).with_broker(broker));
     }
-    Some(reply.ok()?.iter().skip(1).map(|position| position.saturating_sub(1) as usize).collect())
+    response.result.as_ref().ok().filter(|_| !io.engine.is_mutant(Mutant::CancellationIgnored)).map(cancelled_positions)
 }
 
 pub(super) fn not_recorded(source: &Source, response: &Response) -> Diagnostic {
@@ -120,6 +166,28 @@ pub(super) struct FinalRecords {
 impl FinalRecords {
     pub(super) fn push(&mut self, record: Record) {
         self.queued.push(record);
+    }
+
+    /// Acknowledges, reports and records a cancelled job that has not started.
+    pub(super) fn skip(&mut self, source: &Arc<Source>, delivery: &Delivery, io: &mut Io<'_>) {
+        let _ = io.engine.skip_cancelled(io.now, delivery.delivery, false);
+        if let Some(record) = Record::of(source, delivery, "cancelled") {
+            io.report(source.cancelled(record.id, "it is skipped"));
+            self.push(record);
+        }
+    }
+
+    /// Snoozes and records a job that has not started. Returns whether the consumer still had it.
+    pub(super) fn snooze(
+        &mut self,
+        source: &Arc<Source>,
+        delivery: &Delivery,
+        wait: Duration,
+        io: &mut Io<'_>,
+    ) -> bool {
+        let had_it = io.engine.snooze(io.now, delivery.delivery, wait, false).is_ok();
+        self.queued.extend(Record::of(source, delivery, "waiting").filter(|_| had_it).map(|of| Record { wait, ..of }));
+        had_it
     }
 
     pub(super) fn deadline(&self) -> Option<Mono> {
@@ -154,9 +222,9 @@ impl FinalRecords {
         }
     }
 
-    /// Keeps the records after which no other consumer writes one. A late write of another state could replace a newer one.
+    /// Keeps records for a later write, which cannot undo the end of a run.
     fn keep(&mut self, records: Vec<Record>, now: Mono) {
-        self.unsent.extend(records.into_iter().filter(|record| record.state != "retrying"));
+        self.unsent.extend(records);
         self.retry_at = (!self.unsent.is_empty()).then(|| self.retry_at.unwrap_or(now + RETRY[0]));
     }
 }

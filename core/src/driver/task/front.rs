@@ -198,6 +198,7 @@ impl Front {
             }
             Message::Taken { listener, messages } => engine.taken(now, listener, messages),
             Message::WakeAt { after, ticket } => self.wake_at(now.mono + after, ticket),
+            Message::BeginRuns(count, ticket) => self.begin_runs(engine, now.mono, count, ticket),
             Message::Now(ticket) => self.completions.push(ticket, Completion::Now(now)),
             Message::WakeAfter { since, catch_up, after, ticket } => {
                 self.wake_at(since.max(now.mono - catch_up) + after, ticket)

@@ -336,11 +336,20 @@ impl Consumer {
         if !cx.mutant(Mutant::ClaimOwnInHand) {
             args.extend(self.ids_to_skip(at, &job, deliveries).into_iter().map(Arg::Id));
         }
+        args.extend(self.tracking_arg(cx.now.mono));
         if let Some(reader) = self.readers.get_mut(at) {
             reader.claims.running = Some(job);
         }
         let eval = Eval { script: Script::Claim, keys, args };
         self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Claim, cx);
+    }
+
+    /// Asks the script to record the jobs that it dead-letters, so that a lost reply loses no record.
+    fn tracking_arg(&self, now: Mono) -> Option<Arg> {
+        let lifetime_ms = self.tracks_for?.as_millis();
+        let now_ms = self.readers.iter().map(|reader| reader.session.server_ms(now)).max()?;
+        let ceiling = crate::topic::run::Run(now_ms.unsigned_abs().saturating_mul(1_000)).ceiling();
+        Some(Arg::Text(alloc::format!("track {lifetime_ms} {ceiling}").into()))
     }
 
     /// The entries that the next page of `job` must leave, because this consumer still has them.

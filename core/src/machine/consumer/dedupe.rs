@@ -131,6 +131,12 @@ impl Dedupe {
         true
     }
 
+    /// Frees the id of a message that is acknowledged without having been handled.
+    #[cfg(feature = "std")]
+    pub(super) fn unlock(&mut self, id: DeliveryId) {
+        self.to_record.extend(self.delivered.remove(&id).map(|copy| (copy, Duration::ZERO, false)));
+    }
+
     fn on_verdict(&mut self, id: DeliveryId, verdict: &Verdict, window: Duration, lock_ttl: Duration) {
         let Some(copy) = self.delivered.remove(&id) else { return };
         match verdict {
@@ -342,6 +348,7 @@ impl Consumer {
         let reader = deliveries.get(delivery.delivery).and_then(|held| self.readers.get(held.reader));
         let expired = |server_ms| has_expired(&delivery.batch, delivery.index as usize, server_ms);
         reader.is_some_and(|reader| expired(reader.session.server_ms(cx.now.mono)))
+            && self.tracks_for.is_none()
             && !cx.mutant(Mutant::ExpiredDelivered)
     }
 

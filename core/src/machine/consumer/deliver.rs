@@ -49,6 +49,7 @@ impl Consumer {
                 Ownership::Owned
                     if self.stop.is_none()
                         && has_expired(&batch, index, server_ms)
+                        && self.tracks_for.is_none()
                         && !cx.mutant(Mutant::ExpiredDelivered) =>
                 {
                     reader.outbox.ack(stream, entry);

@@ -1,11 +1,14 @@
 //! Facts about subscriptions and deliveries, for the driver's job controls.
 
 use alloc::sync::Arc;
+use core::time::Duration;
 
 use super::Consumers;
 use super::reader::Reader;
+use crate::effect::Cx;
 use crate::id::{DeliveryId, SubId};
 use crate::output::Delivery;
+use crate::session::Counted;
 use crate::time::Mono;
 use crate::topic::expires::has_expired;
 
@@ -40,6 +43,22 @@ impl Consumers {
 
     pub(crate) fn watch_drains(&mut self, sub: SubId) {
         self.subs.get_mut(sub).into_iter().for_each(|consumer| consumer.watches_drains = true);
+    }
+
+    pub(crate) fn track(&mut self, sub: SubId, keep: Option<Duration>) {
+        self.subs.get_mut(sub).into_iter().for_each(|consumer| consumer.tracks_for = keep);
+    }
+
+    /// Keeps the next acknowledgement of a delivery from counting as handled.
+    pub(crate) fn note_skipped(&mut self, delivery: DeliveryId, is_cancelled: bool) {
+        if let Some(consumer) = self.subs.sub_of(delivery).and_then(|sub| self.subs.get_mut(sub)) {
+            consumer.dedupe.iter_mut().for_each(|dedupe| dedupe.unlock(delivery));
+            consumer.tally.add(Counted::Cancelled, is_cancelled.into());
+        }
+    }
+
+    pub(crate) fn report_expired(&self, sub: SubId, count: u32, cx: &mut Cx<'_>) {
+        self.subs.get(sub).into_iter().for_each(|consumer| consumer.report_expired(count, cx));
     }
 
     pub(crate) fn is_on_draining_broker(&self, delivery: DeliveryId) -> bool {

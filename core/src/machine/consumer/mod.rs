@@ -112,6 +112,8 @@ struct Consumer {
     paused: bool,
     /// The polls for due messages also ask whether their broker is draining.
     watches_drains: bool,
+    /// How long the driver keeps the records of jobs, if it does. It then also drops the expired messages, to record them.
+    tracks_for: Option<Duration>,
     timers: Timers,
     /// `None` unless the subscription deduplicates messages.
     dedupe: Option<dedupe::Dedupe>,
@@ -545,6 +547,7 @@ impl Consumer {
             stop: None,
             paused: false,
             watches_drains: dedupe.is_some(),
+            tracks_for: None,
             timers,
             dedupe,
             tally: Tally::default(),

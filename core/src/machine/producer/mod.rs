@@ -18,6 +18,7 @@ mod registration;
 mod replicated;
 mod resend;
 mod rotations;
+mod runs;
 mod topics;
 mod trim;
 
@@ -57,6 +58,7 @@ use crate::timers::{TimerSlot, Timers};
 use crate::topic::partitions::Count;
 use crate::topic::registry::Registry;
 use crate::topic::retention::VersionedRetention;
+use crate::topic::run::{Run, is_reusable};
 use crate::topic::{Attributes, Expires, Message, TopicSpec, When, expires};
 
 /// All accepted operations, from submission to completion.
@@ -92,6 +94,7 @@ pub(crate) struct Producer {
     resends: Resends,
     registry: Registry,
     ids: Rng,
+    last_run: Run,
     /// New operations are rejected.
     is_closed: bool,
     /// The grace period of the shutdown has ended, so no message waits for a broker.
@@ -115,6 +118,8 @@ struct Topic {
 #[derive(Debug)]
 struct BrokerState {
     at: Endpoint,
+    /// Server time minus local monotonic time.
+    clock_offset_ms: i64,
     /// The topic registrations. The map is sparse, because with many topics most are sent to only a few brokers.
     registered: BTreeMap<TopicId, Registration>,
     /// One shared registration for all list queues.
@@ -141,6 +146,8 @@ struct Sending {
     key_state: KeyState,
     partition: u32,
     id: MessageId,
+    /// The id is reusable, and `extra` has no run yet.
+    needs_run: bool,
     body: Bytes,
     extra: Option<Arc<Extra>>,
     key_hash: Option<u64>,
@@ -208,6 +215,7 @@ impl Producer {
             resends: Resends::default(),
             registry: Registry::default(),
             ids: Rng::new(seed, Purpose::MessageIds),
+            last_run: Run::default(),
             is_closed: false,
             is_grace_over: false,
         }
@@ -240,6 +248,7 @@ impl Producer {
             extra = extra_fields(*attributes);
         }
         let sending = Sending {
+            needs_run: id.is_some_and(is_reusable) && topic.keeps().is_none(),
             replicas: topic.replicas(),
             to: To::Topic(self.topic_id(topic, cx)),
             broker: None,
@@ -345,6 +354,9 @@ impl Producer {
             self.deadlines.remove(&(sending.deadline, op));
         }
         let topic = if let To::Topic(topic) = sending.to { topic } else { TopicId::QUEUES };
+        if sending.needs_run {
+            self.add_run(op, cx.now.mono);
+        }
         self.assign(op, broker, cx.now.mono);
         if let Some(status) = self.register(topic, broker, cx) {
             return self.send_or_refuse(op, broker, status, cx);

@@ -31,6 +31,7 @@ impl Producer {
             id,
             bytes: body.len() as u64,
             body,
+            needs_run: false,
             extra: None,
             key_hash: None,
             due: Due::of(when, true, cx.now.mono),

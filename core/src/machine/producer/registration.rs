@@ -85,11 +85,12 @@ impl BrokerState {
 
 impl Producer {
     /// Resets the state for a broker that has become ready, because it may have lost its registrations.
-    pub(crate) fn on_ready(&mut self, broker: BrokerId, at: Endpoint, cx: &mut Cx<'_>) {
+    pub(crate) fn on_ready(&mut self, broker: BrokerId, at: Endpoint, clock_offset_ms: i64, cx: &mut Cx<'_>) {
         self.unpark(broker, cx);
         let queues = Registration::default();
         let (registered, reclaim) = (BTreeMap::new(), Reclaim::default());
-        let contact = BrokerState { at, registered, queues, reclaim, crowded: false, next_partition: 0 };
+        let contact =
+            BrokerState { at, clock_offset_ms, registered, queues, reclaim, crowded: false, next_partition: 0 };
         self.brokers.insert(broker, contact);
     }
 
@@ -192,6 +193,7 @@ impl Producer {
         cx: &mut Cx<'_>,
     ) -> Option<PartitionStatus> {
         let at = self.at(broker)?;
+        self.note_clock(broker, reply, cx.now.mono);
         let topic = self.topics.get_mut(id)?;
         let (count, before) = (Count::answered(reply), topic.count);
         let status = match count {

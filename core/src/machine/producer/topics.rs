@@ -153,7 +153,7 @@ mod tests {
             let producer = Producer::new(Seed::from_u64(1), "test", false, &mut timers);
             let mut world = Self { producer, timers, at: Mono(0) };
             for n in 0..2 {
-                world.with(|producer, cx| producer.on_ready(broker(n), "10.0.0.1:6379".parse().unwrap(), cx));
+                world.with(|producer, cx| producer.on_ready(broker(n), "10.0.0.1:6379".parse().unwrap(), 0, cx));
             }
             world
         }

@@ -25,7 +25,7 @@ async fn every_control_works_with_the_smallest_acl_in_a_namespace() {
     let client = within(connect_with(Options::from(config).namespace("shop"))).await.unwrap();
 
     let topic = client.topic("t");
-    let cancelled = within(topic.send("cancelled")).await.unwrap().id;
+    let cancelled = within(topic.send(Message::new("cancelled").unique("name"))).await.unwrap().id;
     within(topic.cancel(cancelled)).await.unwrap();
     let mut ids = Vec::new();
     for key in ["a", "a", "b", "b"] {

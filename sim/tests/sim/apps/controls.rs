@@ -1,5 +1,7 @@
 //! The job controls, on virtual time. Each sweep also fails on a planted bug.
 
+mod endings;
+mod life_cycle;
 mod limits;
 mod pools;
 mod recurring;
@@ -93,4 +95,16 @@ fn numbered(count: u32) -> impl Iterator<Item = Message> {
 fn assert_found(build: fn(u64) -> Apps, text: &str) {
     let failure = check(0..8, build).expect_err("the planted bug").to_string();
     assert!(failure.contains(text), "{failure}");
+}
+
+/// Asserts that some seed fails with `text` if the product has a bug.
+#[cfg(feature = "mutants")]
+#[track_caller]
+fn assert_caught(mutant: flota_core::mutant::Mutant, build: fn(u64) -> Apps, text: &str) {
+    let with_bug = move |mut options: flota_core::options::Options| {
+        options.config_mut().mutant = Some(mutant);
+        options
+    };
+    let is_caught = |seed| build(seed).options(with_bug).run().is_err_and(|failure| failure.reason().contains(text));
+    assert!((0..64).any(is_caught), "{mutant} was not caught");
 }

@@ -62,7 +62,9 @@ async fn send_orders(client: &Client, count: u32) -> Result<(), Error> {
 
 /// The seeds that correct applications must pass. CI asks for more.
 fn seeds() -> std::ops::Range<u64> {
-    0..std::env::var("FLOTA_APPS_SEEDS").map_or(8, |count| count.parse().unwrap())
+    let number = |name, default| std::env::var(name).map_or(default, |number| number.parse().unwrap());
+    let first = number("FLOTA_APPS_FIRST_SEED", 0);
+    first..first + number("FLOTA_APPS_SEEDS", 8)
 }
 
 /// Runs an ignored test of this program in a new process, and returns its output.

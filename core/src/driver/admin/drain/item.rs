@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::driver::admin::{PAGE_BYTES, SCRIPT_VALUES, word};
 use crate::name::fnv1a;
 use crate::reply::{StreamId, Writer};
+use crate::topic::run::{self, Run};
 use crate::topic::stored::{self, Times};
 
 #[derive(Clone)]
@@ -73,6 +74,11 @@ impl Item {
         let mut copy = self.clone();
         if offset_ms == 0 || self.is_opaque {
             return copy;
+        }
+        // The run of an older release's message follows from its origin.
+        let run = self.origin().map(|origin| Run::of(|name| self.field(name).map(|value| &value[..]), origin));
+        if let Some(run) = run.filter(|run| *run > Run::FIRST && self.field(run::REPLAYED).is_none()) {
+            copy.set(run::SENT, word(run));
         }
         for name in ["origin", "dead-origin"] {
             if let Some(id) = self.field(name).and_then(|id| StreamId::parse(id)) {

@@ -17,11 +17,23 @@ use crate::driver::controls::EXPIRING;
 use crate::key::{self, Key};
 use crate::reply::{Reply, View};
 
+const PUT: &str = concat!(
+    include_str!("../../../scripts/lib/run.lua"),
+    include_str!("../../../scripts/lib/record.lua"),
+    include_str!("../scripts/records_put.lua")
+);
+
 pub(super) async fn copy_marks(source: &Broker, targets: &Targets, sets: &[Key]) -> Result<(), Error> {
     for set in sets {
         let (marks, now_ms) = (source.expiring(set).await?, source.now_ms().await?);
-        for page in marks.chunks(PAGE) {
-            let args = page.iter().flat_map(|(mark, expiry)| [word(mark), word(expiry.saturating_sub(now_ms).max(1))]);
+        // The marks of one cancellation have one expiry, and mean something else apart.
+        let cancellations: Vec<_> = marks.chunk_by(|a, b| a.1 == b.1).collect();
+        for page in cancellations.chunks(PAGE) {
+            let args = page
+                .iter()
+                .copied()
+                .flatten()
+                .flat_map(|(mark, expiry)| [word(mark), word(expiry.saturating_sub(now_ms).max(1))]);
             let call = EXPIRING.call(from_ref(set), args);
             for target in targets.iter() {
                 target.broker.read(call.command(false), parse::any).await?;
@@ -47,7 +59,7 @@ pub(super) async fn copy_records(source: &Broker, targets: &Targets) -> Result<(
                 names.extend(core::iter::repeat_n(key, values.len() / 2));
                 args.extend(values);
             }
-            target.broker.read(lua(include_str!("../scripts/records_put.lua"), &names, args), parse::any).await?;
+            target.broker.read(lua(PUT, &names, args), parse::any).await?;
         }
         if cursor == "0" {
             return Ok(());

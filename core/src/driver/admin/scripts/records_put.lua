@@ -1,24 +1,25 @@
--- Stores job records that a drain has read on another broker. A finished job wins, and then the later write.
--- KEYS: one key for each record. ARGV: how far this clock is ahead of the source's in ms, then each group and record.
+-- Stores job records that a drain has read on another broker. Needs lib/run.lua and lib/record.lua.
+-- KEYS: one key for each field. ARGV: how far this clock is ahead of the source's in ms, then each field and value.
 -- Reply: 1.
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
-local function parse(record)
-  local head, state, written, expires, text = string.match(record or '', '^((%a+) %d+ %S+) (%d+) (%d+)\n()')
-  return head and { head = head, is_done = state == 'done', written = written + 0, expires = expires + 0, text = text }
+local values = {}
+for i, key in ipairs(KEYS) do values[key .. ' ' .. ARGV[2 * i]] = ARGV[2 * i + 1] end
+local function rank(record) return record.state == 'done' and 2 or FINAL[record.state] and 1 or 0 end
+-- The order in which lookups take the records of two brokers.
+local function is_newer(new, old, key)
+  local lacks_run = math.min(new.run, old.run) == 0 and is_reusable(string.sub(key, -36))
+  if new.run ~= old.run and not lacks_run then return new.run > old.run end
+  if new.run == old.run and rank(new) ~= rank(old) then return rank(new) > rank(old) end
+  return new.written > old.written
 end
 for i, key in ipairs(KEYS) do
-  local group, record = ARGV[2 * i], ARGV[2 * i + 1]
-  local new, old = parse(record), parse(redis.call('HGET', key, group))
+  local group, value = ARGV[2 * i], ARGV[2 * i + 1]
+  local new, old = parse_record(value, values[key .. ' ' .. group .. ':run']), read_record(key, group, now)
   if new then new.written, new.expires = new.written + ARGV[1], new.expires + ARGV[1] end
-  local is_superseded = new and old and old.expires > now
-    and (old.is_done and not new.is_done or old.is_done == new.is_done and old.written >= new.written)
-  if new and new.expires > now and not is_superseded then
-    local times = string.format(' %.0f %.0f\n', new.written, new.expires)
-    redis.call('HSET', key, group, new.head .. times .. string.sub(record, new.text))
-    if redis.call('PTTL', key) < new.expires - now then
-      redis.call('PEXPIRE', key, string.format('%.0f', new.expires - now))
-    end
+  if new and new.state ~= 'run' and new.expires > now and (not old or is_newer(new, old, key)) then
+    local head, text = new.state .. ' ' .. new.figures, string.sub(value, new.text_at)
+    write_record(key, group, new.run, head, text, new.written, new.expires, now, redis.call('PTTL', key))
   end
 end
 return 1

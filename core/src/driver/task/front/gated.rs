@@ -4,6 +4,8 @@ use alloc::boxed::Box;
 
 use super::Front;
 use crate::driver::controls::{Gates, Request};
+use crate::driver::inbox::Ticket;
+use crate::driver::message::Completion;
 use crate::engine::Engine;
 use crate::time::{Mono, Now};
 
@@ -16,6 +18,11 @@ impl Front {
     pub(super) fn on_control(&mut self, engine: &mut Engine, now: Now, request: Request) {
         let gates = self.gates.get_or_insert_with(|| Box::new(Gates::new(engine, now.mono)));
         gates.on_request(engine, now, request, &mut self.completions);
+    }
+
+    #[cold]
+    pub(super) fn begin_runs(&mut self, engine: &mut Engine, now: Mono, count: u64, ticket: Ticket) {
+        self.completions.push(ticket, Completion::Run(engine.begin_runs(count, now)));
     }
 
     /// Lets the gates act on what has changed. Returns whether they did, and so may have given the engine commands.

@@ -141,7 +141,9 @@ impl Front {
                 is_snoozed = trouble.brake.on_unable(message, now.mono) && kind == Kind::Topic;
                 warning = trouble.note(HealthStatus::NotReady, unable(source, reason), now.mono);
             }
-            Decision::Verdict(Verdict::Reject { .. }) | Decision::Snooze(_) => trouble.brake.on_other_verdict(),
+            Decision::Verdict(Verdict::Reject { .. }) | Decision::Skip | Decision::Snooze(_) => {
+                trouble.brake.on_other_verdict()
+            }
             Decision::Verdict(Verdict::Retry { .. } | Verdict::Release { .. }) | Decision::Waive(_) => {}
         }
         warning.iter().for_each(|warning| self.reporter.report(warning));

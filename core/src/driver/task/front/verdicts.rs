@@ -107,6 +107,10 @@ impl Front {
                 engine.waive_attempt(delivery);
                 engine.settle(now, delivery, verdict, tell)
             }
+            Decision::Skip => {
+                self.handlers.on_verdict(engine, delivery, &Verdict::Done);
+                engine.skip_cancelled(now, delivery, tell)
+            }
             Decision::Snooze(after) => engine.snooze(now, delivery, after, tell),
             Decision::Pause(_) => engine.settle(now, delivery, UNSTARTED, tell),
         }

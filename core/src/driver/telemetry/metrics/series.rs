@@ -22,6 +22,8 @@ pub(super) const DEAD_LETTERED: Metric =
     Metric("flota_messages_dead_lettered_total", "Messages dead-lettered after a rejection or at the delivery limit.");
 pub(super) const CLAIMED: Metric =
     Metric("flota_messages_claimed_total", "Pending messages taken over, usually from a consumer that stopped.");
+pub(super) const CANCELLED: Metric =
+    Metric("flota_messages_cancelled_total", "Cancelled jobs that a tracking consumer skipped or stopped.");
 pub(super) const CALLS_SUCCEEDED: Metric =
     Metric("flota_client_calls_succeeded_total", "Service calls that returned a reply.");
 pub(super) const CALLS_FAILED: Metric =

@@ -61,7 +61,7 @@ pub(super) struct SubscriptionSeries {
     handlers: Arc<HandlerCounts>,
     tally: Tally,
     consumed: Counter,
-    outcomes: [(Counted, Counter); 4],
+    outcomes: [(Counted, Counter); 5],
     duration: Histogram,
     in_flight: GaugeShare,
     /// Only for exclusive partitions.
@@ -85,6 +85,7 @@ impl SubscriptionSeries {
                 (Counted::Retried, RETRIED.counter(labels)),
                 (Counted::DeadLettered, DEAD_LETTERED.counter(labels)),
                 (Counted::Claimed, CLAIMED.counter(labels)),
+                (Counted::Cancelled, series::CANCELLED.counter(labels)),
             ],
             duration: HANDLER_DURATION.histogram(labels),
             in_flight: IN_FLIGHT.gauge(labels),

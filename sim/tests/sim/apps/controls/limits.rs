@@ -93,6 +93,16 @@ fn limits_that_are_not_shared_are_found() {
     assert_found(|seed| limited(seed, true), "a limit was exceeded");
 }
 
+#[test]
+#[cfg(feature = "mutants")]
+fn a_limit_on_one_broker_is_caught() {
+    super::assert_caught(
+        flota_core::mutant::Mutant::OneRecordBroker,
+        |seed| limited(seed, false),
+        "a limit was exceeded",
+    );
+}
+
 /// Runs `workers` consumers whose handlers each take `takes`, beside `test`.
 fn simulate(
     (workers, takes): (u32, Duration),

@@ -1,0 +1,140 @@
+//! Cancelling the runs of a job. `scripts/lib/marks.lua` reads the marks.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::{String, ToString};
+
+use super::TrackedState;
+use super::life_cycle::Place;
+use super::search::{Retries, Subject};
+use crate::diagnostic::Diagnostic;
+use crate::driver::Topic;
+use crate::driver::admin::{Access, Admin, Broker, Scope, check, parse, word};
+use crate::driver::client::Error;
+use crate::driver::controls::EXPIRING;
+use crate::key;
+use crate::mutant::Mutant;
+use crate::name::MessageId;
+use crate::topic::run::Run;
+
+/// How long a cancel mark lasts after its run is due.
+const MARK_MS: u64 = 7 * 86_400_000;
+
+/// The result of [`Admin::try_cancel_job`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cancellation {
+    /// Tracking consumers skip the job or stop its handler, or have done so.
+    Marked,
+    /// The job was still scheduled, and has been deleted.
+    Removed,
+    /// The job is marked, but its running consumers do not track jobs and will run it.
+    Untracked,
+    /// The job has ended in another way. Nothing was changed.
+    Finished,
+    /// No message or record has this unique name. Nothing was changed.
+    NotFound,
+}
+
+/// The runs of a job that have not ended.
+#[derive(Default)]
+struct Open {
+    runs: BTreeSet<Run>,
+    longest_wait_ms: u64,
+    is_scheduled: bool,
+    groups: BTreeSet<String>,
+    /// The result if there are no runs. `None` if no group knows the job.
+    otherwise: Option<Cancellation>,
+}
+
+impl Topic {
+    /// Cancels a job for every group that [tracks](crate::driver::Group::track) its jobs, and removes it if it is still
+    /// scheduled.
+    ///
+    /// Once this has succeeded, no tracking consumer passes the check before a start, and a running handler is
+    /// [cancelled](crate::driver::Job::cancelled) within about a second. Its effects so far remain. Consumers that do not
+    /// track still run the job; the warning `cancel_untracked` names each group that has no tracking consumer.
+    ///
+    /// The cancellation covers the [runs](TrackedState#runs) that exist, until seven days after they are due. A later send
+    /// of the same [unique name](crate::topic::Message::unique) and a replay run as usual. If the job has ended, nothing
+    /// changes; [`Admin::try_cancel_job`] tells whether it had. Cancelling a name reads the waiting retries of its topic.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSuchBroker`] if a broker is unavailable. The job is cancelled if it is on another; repeat the call when the
+    /// broker is back. Otherwise as for [`Group::status`](crate::driver::Group::status).
+    pub async fn cancel(&self, id: MessageId) -> Result<(), Error> {
+        self.client().admin().try_cancel_job(self.name(), id, None).await.map(drop)
+    }
+}
+
+impl Admin {
+    /// Like [`try_cancel_job`](Self::try_cancel_job), but returns only whether the job was still scheduled, and has been
+    /// removed.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Topic::cancel`].
+    pub async fn cancel_job(&self, topic: &str, id: MessageId, group: Option<&str>) -> Result<bool, Error> {
+        Ok(self.try_cancel_job(topic, id, group).await? == Cancellation::Removed)
+    }
+
+    /// Cancels a job for one group of its topic, or for all, and returns the effect. See [`Topic::cancel`].
+    ///
+    /// # Errors
+    ///
+    /// As for [`Topic::cancel`].
+    pub async fn try_cancel_job(&self, topic: &str, id: MessageId, group: Option<&str>) -> Result<Cancellation, Error> {
+        [topic].into_iter().chain(group).try_for_each(check)?;
+        let mut scope = self.scope(Access::Change).await?;
+        let open = scope.open_runs(topic, id, group).await?;
+        if open.runs.is_empty() {
+            return scope.require_all().map(|()| open.otherwise.unwrap_or(Cancellation::NotFound));
+        }
+        let mark = group.map_or_else(|| id.to_string(), |group| format!("{id}:{group}"));
+        let runs = open.runs.iter().filter(|run| **run > Run::FIRST).map(|run| format!("{mark}@{run}"));
+        let scoped = (!self.is_mutant(Mutant::CancellationCoversName)).then(|| format!("{mark}@"));
+        let lifetime = word(MARK_MS.saturating_add(open.longest_wait_ms));
+        let args = runs.chain(scoped).chain([mark.clone()]).flat_map(|member| [member.into(), lifetime.clone()]);
+        let (call, removes) = (&EXPIRING.call(&[key::cancel_marks(topic)], args), open.is_scheduled && group.is_none());
+        let cancel = |broker: Broker| async move {
+            broker.read(call.command(false), parse::any).await?;
+            if removes { broker.cancel(topic, &[id]).await } else { Ok(0) }
+        };
+        if scope.each(cancel).await?.into_iter().sum::<u64>() > 0 {
+            // A name can have further runs on an unavailable broker.
+            let covered = if open.runs.contains(&Run::FIRST) { Ok(()) } else { scope.require_all() };
+            return covered.map(|()| Cancellation::Removed);
+        }
+        let untracked = &open.groups - &scope.tracking(topic).await?;
+        for group in &untracked {
+            let message =
+                format!("no running consumer of group {group} of {topic} tracks jobs, so job {id} may still run there");
+            let remedy = "only consumers with `track` or `--track` skip a cancelled job";
+            self.client.report(Diagnostic::warning("cancel_untracked", message).with_remedy(remedy));
+        }
+        let is_ignored = !untracked.is_empty() && open.groups.is_subset(&scope.ignoring(topic).await?);
+        scope.require_all().map(|()| if is_ignored { Cancellation::Untracked } else { Cancellation::Marked })
+    }
+}
+
+impl Scope {
+    async fn open_runs(&mut self, topic: &str, id: MessageId, only: Option<&str>) -> Result<Open, Error> {
+        let (groups, mut open) = (self.groups_or(only, topic, id).await?, Open::default());
+        // A group that does not exist has read nothing, like the first one that will.
+        for group in groups.iter().map(String::as_str).chain(groups.is_empty().then_some("")) {
+            let evidence = self.search(Subject { topic, group, id }, Retries::All).await?;
+            open.is_scheduled |= evidence.messages.iter().any(|message| message.place == Place::Scheduled);
+            for (run, wait_ms) in evidence.open_runs() {
+                open.runs.insert(run);
+                open.longest_wait_ms = open.longest_wait_ms.max(wait_ms);
+                open.groups.extend(groups.get(group).cloned());
+            }
+            open.otherwise = match evidence.latest(group).status.state {
+                TrackedState::Cancelled => Some(Cancellation::Marked),
+                state => open.otherwise.or(state.is_final().then_some(Cancellation::Finished)),
+            };
+        }
+        Ok(open)
+    }
+}

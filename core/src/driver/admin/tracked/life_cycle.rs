@@ -1,0 +1,284 @@
+//! Decides a job's state in one group from what the brokers hold. [`TrackedState`] has the table of states and events.
+//!
+//! Consumers record the runs that they have seen. Any other run is known by its unsettled message.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::JobStatus;
+use super::TrackedState::{self, *};
+use crate::topic::run::Run;
+
+/// A running job is stalled if its record is this old. Consumers write it every second.
+const STALLED_MS: u64 = 5_000;
+
+/// What the brokers hold of one job in one group.
+#[derive(Default)]
+pub(super) struct Evidence {
+    /// Whether each send of the id begins a run.
+    pub(super) is_reusable: bool,
+    /// The time on the fastest clock.
+    pub(super) now_ms: u64,
+    pub(super) records: Vec<Record>,
+    pub(super) messages: Vec<Unsettled>,
+    pub(super) dedupe: Dedupe,
+    /// Whether some run may be cancelled.
+    pub(super) has_mark: bool,
+    /// Those of [`runs`](Self::runs) that a mark covers.
+    pub(super) cancelled: BTreeSet<Run>,
+    pub(super) is_draining: bool,
+}
+
+/// One broker's record.
+pub(super) struct Record {
+    status: JobStatus,
+    run: Run,
+    written_ms: u64,
+    left_ms: u64,
+}
+
+/// A copy of the job's message that the group has not settled.
+pub(super) struct Unsettled {
+    pub(super) place: Place,
+    pub(super) run: Run,
+    pub(super) due_in_ms: u64,
+    pub(super) is_replay: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    Scheduled,
+    Unread,
+    /// A consumer has fetched it.
+    Pending,
+}
+
+/// The group's deduplication state for the id.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Dedupe {
+    #[default]
+    None,
+    Locked,
+    Handled {
+        for_ms: u64,
+    },
+}
+
+/// The latest run.
+pub(super) struct Latest {
+    pub(super) status: JobStatus,
+    pub(super) run: Run,
+    /// When the record was written that the status is from.
+    pub(super) written_ms: Option<u64>,
+}
+
+impl Record {
+    /// Parses `STATE ATTEMPT PROGRESS WRITTEN EXPIRES`, a newline and the text. `None` if the record has expired.
+    ///
+    /// `run` is a value of the same form, with the run in place of the progress. It applies if it was written with `value`.
+    pub(super) fn parse(value: &Bytes, run: &[u8], now_ms: u64) -> Option<Self> {
+        let ([state, attempt, progress, written, expires], text_at) = split(value)?;
+        let run = split(run).filter(|(head, _)| head[3] == written).and_then(|(head, _)| Run::parse(head[2]));
+        let written_ms = written.parse::<u64>().ok()?;
+        let state = match state {
+            "waiting" => Waiting,
+            "running" if now_ms.saturating_sub(written_ms) >= STALLED_MS => Stalled,
+            "running" => Running,
+            "retrying" => Retrying,
+            "done" => Done,
+            "dead" => Dead,
+            "cancelled" => Cancelled,
+            "expired" => Expired,
+            "replaced" => Replaced,
+            _ => return None,
+        };
+        let text = Some(value.slice(text_at..)).filter(|text| !text.is_empty());
+        let (result, error) = match state {
+            Done => (text, None),
+            _ => (None, text.map(|text| String::from_utf8_lossy(&text).into())),
+        };
+        let attempt = attempt.parse().ok().filter(|attempt| *attempt > 0);
+        let progress = attempt.and(progress.parse().ok());
+        let status = JobStatus { attempt, progress, result, error, ..JobStatus::new("", state) };
+        let left_ms = expires.parse::<u64>().ok()?.saturating_sub(now_ms);
+        (left_ms > 0).then_some(Self { status, run: run.unwrap_or(Run::FIRST), written_ms, left_ms })
+    }
+
+    /// Of two records of one run, the one with the higher rank counts. A consumer that has lost a message can write late.
+    fn rank(&self) -> (bool, bool, u64) {
+        let state = self.status.state;
+        (state == Done, state.is_final() || state == Running, self.written_ms)
+    }
+}
+
+/// The words of a record's first line, and where its text begins.
+fn split(value: &[u8]) -> Option<([&str; 5], usize)> {
+    let end = value.iter().position(|byte| *byte == b'\n')?;
+    let words: Vec<&str> = core::str::from_utf8(&value[..end]).ok()?.split(' ').collect();
+    Some((*words.first_chunk()?, end + 1))
+}
+
+impl Evidence {
+    /// Adds what another broker, or a later call, has found.
+    pub(super) fn merge(&mut self, other: Self) {
+        self.records.extend(other.records);
+        self.messages.extend(other.messages);
+        (self.now_ms, self.dedupe) = (self.now_ms.max(other.now_ms), self.dedupe.max(other.dedupe));
+        self.has_mark |= other.has_mark;
+        self.is_draining |= other.is_draining;
+    }
+
+    /// The runs whose marks can matter for [`latest`](Self::latest).
+    pub(super) fn runs(&self) -> BTreeSet<Run> {
+        let recorded = self.record().map_or(self.unseen_run(), |(_, run)| run);
+        self.messages.iter().map(|message| message.run).chain([recorded]).collect()
+    }
+
+    pub(super) fn latest(&self, group: &str) -> Latest {
+        let record = self.record();
+        let is_newer = |message: &&Unsettled| {
+            record.is_none_or(|(record, run)| {
+                let runs_again = message.run == run && record.status.state.is_final();
+                (self.order(message.run) > self.order(run) || runs_again) && !self.is_duplicate(message, record, run)
+            })
+        };
+        let message = self.open_messages().filter(is_newer).max_by_key(|message| self.order(message.run));
+        let (mut status, run, written_ms) = match (message, record) {
+            (Some(Unsettled { place: Place::Scheduled, run, .. }), _) => (JobStatus::new(group, Scheduled), *run, None),
+            (Some(message), _) => (JobStatus::new(group, Waiting), message.run, None),
+            (None, Some((of, run))) => {
+                (JobStatus { group: group.into(), ..of.status.clone() }, run, Some(of.written_ms))
+            }
+            (None, None) => (JobStatus::new(group, Unknown), self.unseen_run(), None),
+        };
+        if self.is_skipped(status.state, run) {
+            (status.state, status.error) = (Cancelled, None);
+        }
+        Latest { status, run, written_ms }
+    }
+
+    /// The runs that a cancellation covers, each with how long it may wait until it is due.
+    pub(super) fn open_runs(&self) -> BTreeMap<Run, u64> {
+        let recorded = match self.record() {
+            Some((record, _)) if record.status.state.is_final() => None,
+            Some((record, run)) => Some((run, record.left_ms)),
+            None => (!self.is_reusable).then_some((Run::FIRST, 0)),
+        };
+        let mut runs: BTreeMap<Run, u64> = recorded.into_iter().collect();
+        for message in self.open_messages() {
+            let wait_ms = runs.entry(message.run).or_default();
+            *wait_ms = message.due_in_ms.max(*wait_ms);
+        }
+        runs
+    }
+
+    /// The messages that can still change the outcome.
+    fn open_messages(&self) -> impl Iterator<Item = &Unsettled> {
+        let ended = self.record().filter(|(record, _)| record.status.state.is_final());
+        self.messages.iter().filter(move |message| {
+            ended.is_none_or(|(record, run)| {
+                // A record precedes its settlement.
+                let is_over = message.run == run && (message.place == Place::Pending || record.status.state == Done);
+                !is_over && !self.is_duplicate(message, record, run)
+            })
+        })
+    }
+
+    /// The record that counts, and its run.
+    fn record(&self) -> Option<(&Record, Run)> {
+        // An older release's record states no run, so only its time compares with the others.
+        let lacks_run = |record: &Record| record.run == Run::FIRST && (self.is_reusable || record.status.state == Done);
+        let best = |lacking| {
+            let kind = self.records.iter().filter(move |record| lacks_run(record) == lacking);
+            kind.max_by_key(|record| (self.order(record.run), record.rank()))
+        };
+        let record = [true, false].into_iter().filter_map(best).max_by_key(|record| record.written_ms)?;
+        if record.run > Run::FIRST || record.status.state.is_final() {
+            return Some((record, record.run));
+        }
+        let fetched = self.messages.iter().filter(|message| message.place == Place::Pending);
+        Some((record, fetched.map(|message| message.run).max().unwrap_or(Run::FIRST)))
+    }
+
+    /// Whether the group will skip `message` because of the run of `record`.
+    fn is_duplicate(&self, message: &Unsettled, record: &Record, run: Run) -> bool {
+        let state = record.status.state;
+        match self.dedupe {
+            _ if message.is_replay => false,
+            Dedupe::None => false,
+            Dedupe::Locked => !state.is_final() && !self.cancelled.contains(&run) && message.place != Place::Scheduled,
+            Dedupe::Handled { for_ms } => state == Done && message.due_in_ms < for_ms,
+        }
+    }
+
+    /// A running handler may still succeed.
+    fn is_skipped(&self, state: TrackedState, run: Run) -> bool {
+        !state.is_final() && state != Running && self.cancelled.contains(&run)
+    }
+
+    /// The run of a job of which there is no trace. That of a name exists nowhere, so only an older release's mark covers it.
+    fn unseen_run(&self) -> Run {
+        Run(self.is_reusable.into())
+    }
+
+    /// Runs from a clock that has since been set back precede the others.
+    pub(super) fn order(&self, run: Run) -> (bool, Run) {
+        (run > Run::FIRST && run <= Run(self.now_ms.saturating_mul(1_000)).ceiling(), run)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+
+    const NOW_MS: u64 = 1_000;
+
+    /// Each record is a state, a run and the time of its write.
+    fn evidence(records: &[(&str, u64, u64)], messages: &[(Place, u64)]) -> Evidence {
+        let record = |(state, run, at): &(&str, u64, u64)| {
+            let (value, run) = (format!("{state} 1 - {at} 9999\n"), format!("run 0 {run} {at} 9999\n"));
+            Record::parse(&value.into(), run.as_bytes(), NOW_MS).unwrap()
+        };
+        let message = |&(place, run)| Unsettled { place, run: Run(run), due_in_ms: 0, is_replay: false };
+        let (records, messages) = (records.iter().map(record).collect(), messages.iter().map(message).collect());
+        Evidence { is_reusable: true, now_ms: NOW_MS, records, messages, ..Evidence::default() }
+    }
+
+    fn state(records: &[(&str, u64, u64)], messages: &[(Place, u64)]) -> TrackedState {
+        evidence(records, messages).latest("g").status.state
+    }
+
+    #[test]
+    fn the_latest_run_counts_and_within_it_a_success() {
+        assert_eq!(state(&[("done", 5, 9), ("dead", 6, 8)], &[]), Dead);
+        assert_eq!(state(&[("done", 5, 8), ("dead", 5, 9)], &[(Place::Unread, 5)]), Done);
+        assert_eq!(state(&[("dead", 5, 8), ("retrying", 5, 9)], &[(Place::Pending, 5)]), Dead);
+        assert_eq!(state(&[("done", 5, 8)], &[(Place::Scheduled, 6), (Place::Unread, 7)]), Waiting);
+        assert_eq!(state(&[("done", 1 << 50, 8), ("dead", 6, 9)], &[]), Dead, "the clock was set back");
+    }
+
+    #[test]
+    fn a_record_without_a_run_counts_by_its_time() {
+        assert_eq!(state(&[("done", 0, 8), ("dead", 0, 9)], &[]), Done);
+        assert_eq!(state(&[("done", 0, 8), ("dead", 5, 9)], &[]), Dead);
+        assert_eq!(state(&[("retrying", 5, 8), ("done", 0, 9)], &[]), Done);
+        assert_eq!(state(&[("running", 0, 9)], &[(Place::Pending, 5)]), Running);
+        assert_eq!(state(&[("done", 0, 9)], &[(Place::Unread, 5)]), Waiting);
+    }
+
+    #[test]
+    fn a_duplicate_is_no_run_unless_its_original_was_cancelled() {
+        let with = |state, dedupe| Evidence { dedupe, ..evidence(&[(state, 5, 9)], &[(Place::Unread, 6)]) };
+        let handled = with("done", Dedupe::Handled { for_ms: 1 });
+        assert!(handled.latest("g").status.state == Done && handled.open_runs().is_empty());
+        let mut locked = with("retrying", Dedupe::Locked);
+        assert!(locked.latest("g").status.state == Retrying && locked.open_runs().len() == 2);
+        locked.cancelled.insert(Run(5));
+        assert_eq!(locked.latest("g").status.state, Waiting);
+    }
+}

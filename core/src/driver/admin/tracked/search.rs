@@ -1,0 +1,130 @@
+//! Collects the [`Evidence`] of a job from the brokers.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::life_cycle::{Dedupe, Evidence, Place, Record, Unsettled};
+use crate::driver::admin::scope::refusal;
+use crate::driver::admin::{Broker, Scope, parse, word};
+use crate::driver::client::Error;
+use crate::driver::controls::{Lua, ScriptCall, cancelled_positions, find_cancelled};
+use crate::key;
+use crate::name::MessageId;
+use crate::reply::{ErrorClass, Reply, View};
+use crate::topic::run::{Run, is_reusable};
+
+static FIND_JOB: Lua = Lua::new(concat!(
+    include_str!("../../../scripts/lib/namespace.lua"),
+    include_str!("../../../scripts/lib/memory.lua"),
+    include_str!("../../../scripts/lib/padded.lua"),
+    include_str!("../../../scripts/lib/run.lua"),
+    include_str!("../scripts/find_job.lua")
+));
+
+/// A job in one group.
+#[derive(Clone, Copy)]
+pub(super) struct Subject<'a> {
+    pub(super) topic: &'a str,
+    pub(super) group: &'a str,
+    pub(super) id: MessageId,
+}
+
+/// Which of the group's waiting retries a search reads. They have no index, and most have a record.
+#[derive(Clone, Copy)]
+pub(super) enum Retries {
+    None,
+    /// Those that are due within five minutes, which include the sends that deduplication has postponed.
+    Near,
+    All,
+}
+
+/// Where a search continues: a step, and the position within it.
+type Cursor = (u64, Bytes);
+
+impl Scope {
+    pub(super) async fn search(&mut self, job: Subject<'_>, retries: Retries) -> Result<Evidence, Error> {
+        let mut evidence = Evidence { is_reusable: is_reusable(job.id), ..Evidence::default() };
+        // A drain can move a message between the replies of two brokers, but not twice.
+        for _ in 0..2 {
+            self.each(|broker| broker.search(job, retries)).await?.into_iter().for_each(|found| evidence.merge(found));
+            if !evidence.is_draining {
+                break;
+            }
+        }
+        Ok(evidence)
+    }
+
+    /// Fills in [`Evidence::cancelled`].
+    pub(super) async fn read_marks(&mut self, job: Subject<'_>, evidence: &mut Evidence) -> Result<(), Error> {
+        if evidence.has_mark {
+            let runs: Vec<Run> = evidence.runs().into_iter().collect();
+            let call = &find_cancelled(job.topic, job.group, runs.iter().map(|run| (job.id, *run)));
+            let ask = |broker: Broker| async move { broker.call(call, |reply| Some(cancelled_positions(reply))).await };
+            evidence.cancelled.extend(self.each(ask).await?.into_iter().flatten().filter_map(|at| runs.get(at)));
+        }
+        Ok(())
+    }
+}
+
+impl Broker {
+    async fn search(self, job: Subject<'_>, retries: Retries) -> Result<Evidence, Error> {
+        let keys = [key::partition(job.topic, 0), key::meta(job.topic)];
+        let horizon = match retries {
+            Retries::None => "0",
+            Retries::Near => "300000",
+            Retries::All => "all",
+        };
+        let (mut evidence, mut cursor) = (Evidence::default(), Some(Cursor::default()));
+        // Each call reads up to 2,000 further entries, until the end of the backlog.
+        while let Some((step, position)) = cursor {
+            let args = [word(job.topic), word(job.group), word(job.id), word(horizon), word(step), position];
+            let found;
+            (cursor, found) = self.call(&FIND_JOB.call(&keys, args), page).await?;
+            evidence.records.clear();
+            evidence.merge(found);
+        }
+        Ok(evidence)
+    }
+
+    /// Runs a script that is polled, and so is worth sending by its digest.
+    async fn call<T>(&self, call: &ScriptCall, parse: impl Fn(&Reply) -> Option<T>) -> Result<T, Error> {
+        match self.read(call.command(true), &parse).await {
+            Err(error) if refusal(&error) == Some(ErrorClass::NoScript) => self.read(call.command(false), parse).await,
+            result => result,
+        }
+    }
+}
+
+fn page(reply: &Reply) -> Option<(Option<Cursor>, Evidence)> {
+    let parts: Vec<View<'_>> = reply.view().items()?.collect();
+    let &[step, position, now, record, run, ending, has_mark, handled, is_draining, messages] = &parts[..] else {
+        return None;
+    };
+    let (now_ms, ending) = (parse::unsigned(now)?, ending.slice()?);
+    let records = [Record::parse(&record.slice()?, run.as_bytes()?, now_ms), Record::parse(&ending, &ending, now_ms)];
+    let evidence = Evidence {
+        now_ms,
+        records: records.into_iter().flatten().collect(),
+        messages: messages.items()?.map(unsettled).collect::<Option<_>>()?,
+        dedupe: match handled.as_int()? {
+            0 => Dedupe::None,
+            ms => u64::try_from(ms).map_or(Dedupe::Locked, |for_ms| Dedupe::Handled { for_ms }),
+        },
+        has_mark: has_mark.as_int()? == 1,
+        is_draining: is_draining.as_int()? == 1,
+        ..Evidence::default()
+    };
+    Some((u64::try_from(step.as_int()?).ok().zip(position.slice()), evidence))
+}
+
+fn unsettled(message: View<'_>) -> Option<Unsettled> {
+    let mut parts = message.items()?;
+    let place = match parts.next()?.as_str()? {
+        "scheduled" => Place::Scheduled,
+        "pending" => Place::Pending,
+        _ => Place::Unread,
+    };
+    let (run, due_in_ms) = (Run::parse(parts.next()?.as_str()?)?, parse::unsigned(parts.next()?)?);
+    Some(Unsettled { place, run, due_in_ms, is_replay: parts.next()?.as_int()? == 1 })
+}

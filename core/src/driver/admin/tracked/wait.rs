@@ -1,0 +1,129 @@
+//! Waiting for the end of a job's latest run.
+
+use core::future::poll_fn;
+use core::pin::pin;
+use core::task::Poll;
+use core::time::Duration;
+
+use super::life_cycle::{Dedupe, Evidence, Latest};
+use super::search::Subject;
+use super::{JobStatus, TrackedState};
+use crate::driver::Group;
+use crate::driver::admin::scope::is_outage;
+use crate::driver::admin::{Access, Admin, check};
+use crate::driver::client::Error;
+use crate::name::MessageId;
+use crate::op::OpError;
+use crate::time::Mono;
+use crate::topic::run::Run;
+
+/// The first and the longest pause between two lookups.
+const POLL: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(500)];
+/// How long a wait gives an unavailable broker to return with a later run of a name. It covers a restart or a failover.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+impl Group {
+    /// Polls the [status](Self::status) of a job until its state [is final](TrackedState::is_final) or `timeout` has passed,
+    /// and returns the last one. The pause between two lookups grows to 500 ms. A timeout of zero makes one lookup.
+    ///
+    /// An outage neither ends nor prolongs the wait: at the timeout, the status is then [partial](JobStatus::is_partial).
+    /// If a job with a unique name had ended before the wait began, an unavailable broker delays the result by up to 10 s,
+    /// because it may hold a later [run](TrackedState#runs).
+    ///
+    /// # Errors
+    ///
+    /// If a name is invalid, a broker forbids the lookup, or the client is closed.
+    pub async fn wait(&self, id: MessageId, timeout: Duration) -> Result<JobStatus, Error> {
+        if timeout.is_zero() {
+            return self.status(id).await;
+        }
+        let (topic, group) = self.names();
+        topic.client().admin().wait_for_job(topic.name(), id, group, timeout).await
+    }
+}
+
+impl Admin {
+    /// [`Group::wait`] for the command, which prints the brokers that are still missing from this handle's coverage.
+    #[doc(hidden)]
+    pub async fn wait_for_job(
+        &self,
+        topic: &str,
+        id: MessageId,
+        group: &str,
+        timeout: Duration,
+    ) -> Result<JobStatus, Error> {
+        [topic, group].into_iter().try_for_each(check)?;
+        let mut wait = Wait::new(group);
+        {
+            let mut timer = pin!(self.client.sleep(timeout));
+            let mut lookups = pin!(self.client.polling(self.poll_job(Subject { topic, group, id }, &mut wait)));
+            let first = poll_fn(|cx| match lookups.as_mut().poll(cx) {
+                Poll::Pending => timer.as_mut().poll(cx).map_err(Error::from),
+                ended => ended,
+            });
+            first.await?;
+        }
+        wait.status.is_partial |= !wait.status.state.is_final() && self.client.fleet().iter().any(|of| !of.ready);
+        Ok(wait.status)
+    }
+
+    async fn poll_job(&self, job: Subject<'_>, wait: &mut Wait) -> Result<(), Error> {
+        let mut pause = POLL[0];
+        // The caller's timer ends the loop.
+        loop {
+            match async { self.scope(Access::Read).await?.latest(job).await }.await {
+                Ok((latest, evidence)) => {
+                    if self.client.fleet().iter().all(|broker| broker.ready) && !latest.status.is_partial {
+                        drop(self.take_coverage());
+                    }
+                    if wait.on_lookup(latest, &evidence, self.client.now().await?.mono) {
+                        return Ok(());
+                    }
+                }
+                Err(error) if is_outage(&error) || matches!(error, Error::Op(OpError::NotSent(_))) => wait.on_outage(),
+                Err(error) => return Err(error),
+            }
+            self.client.poll_pause(pause, if wait.status.state.is_final() { pause } else { Duration::MAX }).await?;
+            pause = (pause * 2).min(POLL[1]);
+        }
+    }
+}
+
+/// Decides which lookup ends a wait.
+struct Wait {
+    status: JobStatus,
+    /// The latest run that was seen before its end.
+    awaited: Option<Run>,
+    doubted_since: Option<Mono>,
+}
+
+impl Wait {
+    fn new(group: &str) -> Self {
+        let status = JobStatus { is_partial: true, ..JobStatus::new(group, TrackedState::Unknown) };
+        Self { status, awaited: None, doubted_since: None }
+    }
+
+    fn on_outage(&mut self) {
+        self.status.is_partial = true;
+    }
+
+    /// Returns whether the wait is over.
+    fn on_lookup(&mut self, latest: Latest, evidence: &Evidence, now: Mono) -> bool {
+        // A record without a run can be of any run that began before it was written.
+        let written = latest.written_ms.filter(|_| latest.run == Run::FIRST);
+        let run = written.map_or(latest.run, |ms| Run(ms.saturating_mul(1_000)));
+        let is_earlier = self.awaited.is_some_and(|awaited| evidence.order(run) < evidence.order(awaited));
+        // The awaited run is on a missing broker, unless it has turned out to be a duplicate.
+        if is_earlier && latest.status.state != TrackedState::Unknown && evidence.dedupe == Dedupe::None {
+            self.on_outage();
+            return false;
+        }
+        self.status = latest.status;
+        if !self.status.state.is_final() {
+            self.awaited = Some(latest.run).filter(|_| self.status.state != TrackedState::Unknown).or(self.awaited);
+            return false;
+        }
+        let is_doubted = self.status.is_partial && evidence.is_reusable && self.awaited.is_none();
+        !is_doubted || *self.doubted_since.get_or_insert(now) + PATIENCE <= now
+    }
+}

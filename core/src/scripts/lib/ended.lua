@@ -1,0 +1,25 @@
+-- Records the end of a scheduled message that no consumer will see. Call it before deleting the body.
+-- Senders do not know whether a group tracks its jobs, so the hash `ended` is bounded. Needs lib/run.lua.
+local function record_ending(ended, bodies, id, state)
+  local t, day = redis.call('TIME'), 86400000
+  local now, size = t[1] * 1000 + math.floor(t[2] / 1000), redis.pcall('HLEN', ended)
+  if type(size) ~= 'number' then return end
+  if size >= 10000 then
+    local all, times, sorted = redis.call('HGETALL', ended), {}, {}
+    for i = 1, size do
+      times[i] = tonumber(string.match(all[2 * i], '(%d+) %d+\n') or 0)
+      sorted[i] = times[i]
+    end
+    table.sort(sorted)
+    for i = 1, size do
+      if times[i] <= sorted[size - 5000] then redis.call('HDEL', ended, all[2 * i - 1]) end
+    end
+  end
+  local run = 0
+  if is_reusable(id) then
+    local _, stated = job_of(unpacked(redis.call('HGET', bodies, id)))
+    run = stated or t[1] * 1000000 + t[2]
+  end
+  redis.call('HSET', ended, id, string.format('%s 0 %.0f %.0f %.0f\n', state, run, now, now + day))
+  redis.call('PEXPIRE', ended, day)
+end

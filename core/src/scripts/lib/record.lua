@@ -1,0 +1,34 @@
+-- A group's record of a job's latest run. Needs lib/run.lua.
+-- The run is in a second field, which also has the form of a record, so that older releases ignore and move it.
+local FINAL = { done = true, dead = true, cancelled = true, expired = true }
+local function parse_record(value, run_value)
+  local state, figures, written, expires, at = string.match(value or '', '^(%a+) (%d+ %S+) (%d+) (%d+)\n()')
+  if not state then return nil end
+  -- An older release overwrites only the first field.
+  local run, run_written = string.match(run_value or '', '^run 0 (%d+) (%d+)')
+  return { state = state, figures = figures, written = written + 0, expires = expires + 0, text_at = at,
+    run = run_written == written and run + 0 or 0 }
+end
+local function read_record(key, group, now)
+  local values = redis.pcall('HMGET', key, group, group .. ':run')
+  local record = parse_record(values[1], values[2])
+  return record and record.expires > now and record or nil
+end
+-- Whether a state of `run` replaces the record `old`. Runs above `ceiling` are from a clock that has been set back.
+local function replaces(old, run, state, ceiling)
+  if not old then return true end
+  if run == old.run then
+    -- Only a new delivery reopens a run. Other writes may come from a consumer that has lost the message.
+    return state == 'done' or old.state ~= 'done' and (FINAL[state] or state == 'starting' or not FINAL[old.state])
+  end
+  if run == 0 then return old.state == 'dead' end -- an older release's replay
+  if old.run > 0 and (run > ceiling) ~= (old.run > ceiling) then return old.run > ceiling end
+  return run > old.run
+end
+-- `head` is "STATE ATTEMPT PROGRESS", and `ttl` is the key's. A key of another type is left alone.
+local function write_record(key, group, run, head, text, written, expires, now, ttl)
+  local times = string.format(' %.0f %.0f\n', written, expires)
+  if type(redis.pcall('HSET', key, group, head .. times .. text)) ~= 'number' then return end
+  if run > 0 then redis.call('HSET', key, group .. ':run', 'run 0 ' .. whole(run) .. times) end
+  if ttl < expires - now then redis.call('PEXPIRE', key, whole(expires - now)) end
+end

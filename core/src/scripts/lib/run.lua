@@ -1,0 +1,26 @@
+-- The runs of a job. topic/run.rs explains them.
+local function whole(number) return string.format('%.0f', number) end
+local function is_reusable(id) return string.sub(id, 15, 15) ~= '7' end
+local UUID = '^' .. string.rep('%x', 8) .. string.rep('%-%x%x%x%x', 4) .. string.rep('%x', 8) .. '$'
+-- The id of a message, if it is a UUID; its run; and whether a replay began that. `stream` is nil for a message in a
+-- bucket, and so is `entry`. The run of an older release's scheduled message is nil.
+local function job_of(fields, stream, entry)
+  local f = {}
+  for k = #fields - 1, 1, -2 do f[fields[k]] = fields[k + 1] end
+  local function stated(name)
+    local run = tonumber(string.match(f[name] or '', '^%d+$') or '')
+    return run and run < 2 ^ 53 and run or nil
+  end
+  if not string.find(f.id or '', UUID) then return nil end
+  local id, is_adopted = string.lower(f.id), stream and not string.find(stream, 'stream:topic:', 1, true)
+  if is_adopted or not f.payload and stream and string.find(stream, ':p:%d+$') then return id, 0 end
+  if stated('dead-replay') then return id, stated('dead-replay'), true end
+  if not (f.payload and is_reusable(id)) then return id, 0 end
+  local ms, seq = string.match(string.match(f.origin or '', '^%d+%-%d+$') or entry or '', '(%d+)%-(%d+)')
+  return id, stated('flota-run') or ms and math.min(ms, 2 ^ 43) * 1000 + string.sub(seq, -3)
+end
+-- The fields of an item of a bucket, or none.
+local function unpacked(body)
+  local ok, fields = pcall(cmsgpack.unpack, body or '')
+  return ok and type(fields) == 'table' and fields or {}
+end

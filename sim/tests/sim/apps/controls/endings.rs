@@ -1,0 +1,142 @@
+//! Each way in which a run ends or waits, and the timeout of a wait.
+
+use flota_core::driver::app::TrackedState::*;
+use flota_core::driver::app::{Client, Group, HandlerResult, Job, Limit, Message, Order, Reject};
+use flota_sim::apps::{Apps, Env};
+use tokio::time::{Instant, sleep};
+
+use super::super::{HOUR, SECOND};
+use super::{fill, numbered};
+
+/// Runs one worker, whose handler does what the body says, beside `test`.
+fn simulate(
+    configure: fn(Group) -> HandlerResult<Group>,
+    test: impl AsyncFnOnce(Client, Group, Env) -> HandlerResult + Send + 'static,
+) {
+    let worker = async move |client: Client, env: Env| -> HandlerResult {
+        let handle = async |job: Job| -> HandlerResult {
+            match job.text()? {
+                "bad" => return Err(Reject::new("bad").into()),
+                "snooze" => {
+                    job.snooze(HOUR);
+                    return Ok(());
+                }
+                "crash" => env.kill("worker", 0, SECOND),
+                _ => {}
+            }
+            sleep(if job.text()? == "slow" { 10 * SECOND } else { SECOND / 10 }).await;
+            Ok(job.set_result(job.body_bytes())?)
+        };
+        Ok(configure(client.topic("t").group("g").track(20 * SECOND).concurrency(1))?.run(&handle).await?)
+    };
+    let apps = Apps::new(1).brokers(2).options(|options| options.namespace("shop")).service("worker", 1, worker);
+    apps.test(async move |client, env| test(client.clone(), client.topic("t").group("g"), env).await).run().unwrap();
+}
+
+#[test]
+fn a_job_that_no_handler_finishes_still_ends() {
+    let configs: [fn(Group) -> _; 2] =
+        [|group| Ok(group.max_deliveries(2)), |group| Ok(group.max_deliveries(2).order(Order::Key).dedupe(HOUR))];
+    for configure in configs {
+        simulate(configure, async |client, group, _| {
+            let (topic, keyed) = (client.topic("t"), |body| Message::new(body).key("k"));
+            topic.send(keyed("slow")).await?;
+            let expired = topic.send(keyed("x").expires(5 * SECOND)).await?.id;
+            assert_eq!(group.wait(expired, 60 * SECOND).await?.state, Expired);
+            let replaced = topic.clone().debounce(HOUR).send(keyed("x").unique("first")).await?.id;
+            let deleted = topic.clone().debounce(HOUR).send(keyed("x")).await?.id;
+            assert_eq!(
+                [group.status(replaced).await?.state, group.status(deleted).await?.state],
+                [Replaced, Scheduled]
+            );
+            client.admin().cancel("t", &[deleted]).await?;
+            assert_eq!(group.status(deleted).await?.state, Cancelled);
+            let poison = topic.send(Message::new("crash").unique("first")).await?.id;
+            let status = group.wait(poison, 200 * SECOND).await?;
+            assert_eq!((status.state, status.attempt), (Dead, Some(2)));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn the_record_of_a_postponed_job_lasts_until_it_is_due() {
+    let configure = |group: Group| Ok(group.limit(Limit::new("api").rate(0.001).per_key())?);
+    simulate(configure, async |client, group, _| {
+        let ids = fill(&client, "t", ["snooze", "x"].into_iter().map(|body| Message::new(body).key("k"))).await?;
+        sleep(60 * SECOND).await;
+        assert_eq!([group.status(ids[0]).await?.state, group.status(ids[1]).await?.state], [Retrying, Waiting]);
+        Ok(())
+    });
+}
+
+#[test]
+fn only_a_success_makes_later_sends_duplicates() {
+    let test = async |client: Client, group: Group, _| {
+        let send = async |body| client.topic("t").send(Message::new(body).unique("name")).await.unwrap().id;
+        let id = send("bad").await;
+        assert_eq!(group.wait(id, HOUR).await?.state, Dead);
+        send("slow").await;
+        while group.status(id).await?.state == Waiting {
+            sleep(SECOND).await;
+        }
+        client.topic("t").cancel(id).await?;
+        assert_eq!(group.wait(id, HOUR).await?.state, Cancelled);
+        assert_eq!(group.wait(send("third").await, 3 * SECOND).await?.result.unwrap(), "third");
+        for _ in 0..2 {
+            sleep(SECOND).await;
+            assert_eq!(group.status(send("bad").await).await?.result.unwrap(), "third");
+        }
+        Ok(())
+    };
+    simulate(|group| Ok(group.dedupe(HOUR)), test);
+}
+
+#[test]
+fn a_cancelled_job_takes_no_token() {
+    let test = async |client: Client, group: Group, _| {
+        group.wait(client.topic("t").send("first").await?.id, HOUR).await?;
+        let ids = fill(&client, "t", numbered(16).map(|message| message.key("k"))).await?;
+        // The worker has fetched some of them.
+        sleep(SECOND).await;
+        for id in &ids[..15] {
+            client.topic("t").cancel(*id).await?;
+        }
+        assert_eq!(group.wait(ids[15], 11 * SECOND).await?.state, Done);
+        Ok(())
+    };
+    simulate(|group| Ok(group.limit(Limit::new("api").rate(0.1))?), test);
+}
+
+#[test]
+fn an_outage_neither_ends_nor_prolongs_a_wait() {
+    simulate(Ok, async |client, group, env| {
+        let id = client.topic("t").send(Message::new("x").delay(5 * SECOND)).await?.id;
+        (0..2).for_each(|broker| env.crash_broker(broker, 45 * SECOND));
+        let began = Instant::now();
+        let short = group.wait(id, 2 * SECOND).await?;
+        assert!(short.is_partial && began.elapsed().abs_diff(2 * SECOND) < SECOND / 100, "{short:?}");
+        assert_eq!(group.wait(id, 600 * SECOND).await?.state, Done);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_wait_does_not_take_an_earlier_run_while_the_broker_of_its_own_is_down() {
+    for broker in 0..2 {
+        let test = async move |client: Client, group: Group, env: Env| {
+            let topic = client.topic("t");
+            for _ in 0..4 {
+                group.wait(topic.send(Message::new("old").unique("name")).await?.id, HOUR).await?;
+            }
+            let id = topic.send(Message::new("new").unique("name").delay(5 * SECOND)).await?.id;
+            let crash = async {
+                sleep(SECOND).await;
+                env.crash_broker(broker, 45 * SECOND);
+            };
+            assert_eq!(tokio::join!(biased; group.wait(id, HOUR), crash).0?.result.unwrap(), "new");
+            Ok(())
+        };
+        simulate(|group| Ok(group.track(HOUR)), test);
+    }
+}

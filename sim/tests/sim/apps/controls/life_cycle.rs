@@ -1,0 +1,246 @@
+//! Random sends, cancellations, replays, snoozes and restarts under chaos, against a [model](model) of the life cycle.
+
+mod model;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use flota_core::driver::app::admin::Letters;
+use flota_core::driver::app::{
+    Client, HandlerResult, Job, JobStatus, Limit, Message, MessageId, Reject, TrackedState, Worker,
+};
+use flota_sim::apps::{Apps, Env, check};
+use tokio::time::{Instant, sleep};
+
+use self::model::{Event, Model, Script};
+use super::super::{HOUR, SECOND, seeds};
+use super::{Change, Shared, fleet, now_ms};
+
+/// The steps of each user.
+const STEPS: u32 = 14;
+/// How long a reply can be in transit before its connection times out.
+const IN_TRANSIT_MS: u64 = 6_000;
+
+/// The model of each job, by the first word of its labels.
+type Models = Shared<BTreeMap<String, Model>>;
+
+fn random_jobs(seed: u64) -> Apps {
+    let models = Models::new();
+    let seen = models.clone();
+    let worker = move |client, env| worker(seed, client, env, seen.clone());
+    fleet(seed).chaos().service("worker", if seed.is_multiple_of(5) { 6 } else { 2 }, worker).test(
+        async move |client, env| {
+            let user = |name: &'static str| User::new(name, &client, &env, &models).act();
+            let change = async {
+                sleep(Duration::from_millis(env.random() % 15_000)).await;
+                // The model expects every message to survive.
+                if !Change::loses_messages(seed) {
+                    Change::make(seed, &env).await;
+                }
+            };
+            let (a, b, c, d, ()) =
+                tokio::join!(biased; user("named-a"), user("named-b"), user("named-c"), user("plain"), change);
+            env.settle().await;
+            for user in [a?, b?, c?, d?] {
+                user.check_ended().await?;
+            }
+            Ok(())
+        },
+    )
+}
+
+#[test]
+fn the_status_is_true_and_a_cancellation_hits_only_its_runs() {
+    check(seeds(), random_jobs).unwrap();
+}
+
+#[test]
+#[cfg(feature = "mutants")]
+fn the_mutants_of_tracking_are_caught() {
+    use flota_core::mutant::Mutant;
+    super::assert_caught(Mutant::CancellationIgnored, random_jobs, "a cancelled run was started");
+    super::assert_caught(Mutant::CancellationCoversName, random_jobs, "the status is not true");
+    super::assert_caught(Mutant::OldRecordKept, random_jobs, "the status is not true");
+}
+
+async fn worker(seed: u64, client: Client, env: Env, models: Models) -> HandlerResult {
+    // The third-last of these times is before any pause that has delayed the reply to a start check.
+    let awake = Shared::<Vec<u64>>::new();
+    let note_time = async {
+        loop {
+            awake.with(|times| times.push(now_ms(&env)));
+            sleep(SECOND).await;
+        }
+    };
+    let handle = async |job: Job| -> HandlerResult {
+        let label = job.text()?.to_string();
+        let with = |action: &dyn Fn(&mut model::Run)| {
+            models.with(|models| {
+                let run = models.get_mut(label.split(' ').next().unwrap()).unwrap().run(&label);
+                let before = (run.script, run.has(Event::Start));
+                action(run);
+                before
+            })
+        };
+        let checked_ms = awake.with(|times| times[times.len().saturating_sub(3)]) - IN_TRANSIT_MS;
+        match with(&|run| run.start(checked_ms)) {
+            (Script::Reject, _) => {
+                with(&|run| run.note(Event::Reject));
+                return Err(Reject::new(&label).into());
+            }
+            (Script::FailOnce, false) => return Err(label.into()),
+            (Script::SnoozeOnce, false) => {
+                job.snooze(12 * SECOND);
+                return Ok(());
+            }
+            (Script::Slow, _) => sleep(3 * SECOND).await,
+            _ => {}
+        }
+        with(&|run| run.note(Event::Succeed));
+        Ok(job.set_result(label)?)
+    };
+    let group = client.topic("t").group("g").track(HOUR).concurrency(2).max_deliveries(50);
+    let group = if seed.is_multiple_of(3) { group.limit(Limit::new("api").rate(0.5).per_key())? } else { group };
+    tokio::select! { biased;
+        () = note_time => unreachable!(),
+        result = Worker::new().with(group.run(&handle)).run_until(env.stopping()) => Ok(result?),
+    }
+}
+
+/// Acts on one job at a time: always the same name, or else the last message that it has sent.
+struct User<'a> {
+    name: &'static str,
+    client: &'a Client,
+    env: &'a Env,
+    models: &'a Models,
+    /// The key of each job's model, and its id.
+    jobs: Vec<(String, MessageId)>,
+    sends: u32,
+}
+
+impl<'a> User<'a> {
+    fn new(name: &'static str, client: &'a Client, env: &'a Env, models: &'a Models) -> Self {
+        Self { name, client, env, models, jobs: Vec::new(), sends: 0 }
+    }
+
+    async fn act(mut self) -> HandlerResult<Self> {
+        self.send().await?;
+        for _ in 0..STEPS {
+            let status = self.client.topic("t").group("g").status(self.id()).await.ok();
+            status.iter().for_each(|status| self.check(status));
+            let is_dead = status.is_some_and(|status| status.state == TrackedState::Dead && !status.is_partial);
+            match self.env.random() % 12 {
+                0..8 if is_dead => {
+                    if !self.replay().await {
+                        self.send().await?;
+                    }
+                }
+                0..5 => self.send().await?,
+                5..8 => self.cancel().await,
+                8..11 => self.wait(self.pick(&[1, 5]) * SECOND).await?,
+                _ if self.pick(&[true, false, false]) => self.env.kill("worker", 0, SECOND),
+                _ => self.env.stop("worker", 1, SECOND),
+            }
+            sleep(Duration::from_millis(self.pick(&[0, 0, 20, 700, 4_000]))).await;
+        }
+        Ok(self)
+    }
+
+    async fn send(&mut self) -> HandlerResult {
+        use Script::*;
+        self.sends += 1;
+        let key = if self.has_name() { self.name.into() } else { format!("{}-{}", self.name, self.sends) };
+        let (label, script) =
+            (format!("{key} {}.", self.sends), self.pick(&[Succeed, Slow, Reject, FailOnce, SnoozeOnce]));
+        let (mut topic, mut message) = (self.client.topic("t"), Message::new(label.clone()));
+        let (is_debounced, expires) =
+            (self.pick(&[true, false, false, false]), self.pick(&[true, false, false, false]));
+        if is_debounced {
+            topic = topic.debounce(4 * SECOND);
+            self.models
+                .with(|all| self.jobs.iter().for_each(|(key, _)| all.get_mut(key).unwrap().note_all(Event::Replace)));
+        }
+        // A key decides the broker, and the runs of a name should be on several.
+        message =
+            message.key(if is_debounced { self.name.into() } else { self.pick(&["a", "b", "c", "d"]).to_string() });
+        message = if self.has_name() { message.unique(self.name) } else { message };
+        message = if expires { message.expires(10 * SECOND) } else { message };
+        self.models.with(|models| {
+            let run = models.entry(key.clone()).or_default().begin(
+                &label,
+                script,
+                is_debounced.then(|| now_ms(self.env) + 3_900),
+            );
+            expires.then(|| run.note(Event::Expire));
+        });
+        match topic.send(message).await {
+            Ok(stored) => self.jobs.push((key, stored.id)),
+            // The message expired during an outage, and may or may not be stored.
+            Err(_) if expires => Box::pin(self.send()).await?,
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    async fn cancel(&self) {
+        self.model(|model| model.note_all(Event::Cancel));
+        if self.client.admin().cancel_job("t", self.id(), self.pick(&[None, Some("g")])).await.is_ok() {
+            self.model(|model| model.confirm_cancellation(now_ms(self.env)));
+        }
+    }
+
+    /// Returns whether it is certain that a run began.
+    async fn replay(&self) -> bool {
+        let label = self.model(|model| model.latest().label.clone());
+        self.model(|model| _ = model.begin(&label, Script::Slow, None));
+        let replayed = self.client.admin().replay("t", Letters::all().reason(label)).await;
+        let is_certain = replayed.is_ok_and(|swept| swept.done > 0);
+        if !is_certain {
+            self.model(|model| model.latest().note(Event::Reject));
+        }
+        is_certain
+    }
+
+    async fn wait(&self, timeout: Duration) -> HandlerResult {
+        let began = Instant::now();
+        let (status, took) = (self.client.topic("t").group("g").wait(self.id(), timeout).await?, began.elapsed());
+        let is_in_time = took.abs_diff(timeout) < SECOND / 100 || (took < timeout && status.state.is_final());
+        assert!(is_in_time, "a wait of {timeout:?} took {took:?}: {status:?}");
+        self.check(&status);
+        Ok(())
+    }
+
+    fn check(&self, status: &JobStatus) {
+        if !status.is_partial {
+            self.model(|model| model.check(status, self.has_name(), now_ms(self.env)));
+        }
+    }
+
+    async fn check_ended(mut self) -> HandlerResult {
+        self.jobs.dedup();
+        while !self.jobs.is_empty() {
+            let status = self.client.topic("t").group("g").wait(self.id(), 60 * SECOND).await?;
+            self.model(|model| assert!(status.state.is_final(), "a job has not ended: {status:?} of {model:?}"));
+            self.check(&status);
+            self.model(|model| model.check_ended());
+            self.jobs.pop();
+        }
+        Ok(())
+    }
+
+    fn has_name(&self) -> bool {
+        self.name != "plain"
+    }
+
+    fn id(&self) -> MessageId {
+        self.jobs.last().unwrap().1
+    }
+
+    fn model<T>(&self, action: impl FnOnce(&mut Model) -> T) -> T {
+        self.models.with(|models| action(models.get_mut(&self.jobs.last().unwrap().0).unwrap()))
+    }
+
+    fn pick<T: Copy>(&self, choices: &[T]) -> T {
+        choices[self.env.random() as usize % choices.len()]
+    }
+}

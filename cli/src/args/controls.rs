@@ -170,7 +170,7 @@ pub(crate) struct RecurArgs {
     /// of the clocks skips or repeats ticks once
     #[arg(long, value_name = "EXPR", group = "schedule")]
     pub(crate) cron: Option<String>,
-    /// The time zone of --cron, such as Europe/Madrid
+    /// The time zone of --cron, such as Europe/Madrid, if the expression names none
     #[arg(long, value_name = "ZONE", default_value = "UTC", conflicts_with_all = ["every", "forget"])]
     pub(crate) zone: String,
     /// Tick at every multiple of DURATION since 1970, such as 30s or 1h

@@ -1,10 +1,10 @@
 //! `flota recur`: sends a message at every tick of a schedule.
 
 use std::os::unix::ffi::OsStrExt;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
-use flota_tokio::Schedule;
+use flota_tokio::{Diagnostics, Schedule};
 use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use crate::args::RecurArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
-use crate::output;
 use crate::signal::Signals;
+use crate::{logs, output};
 
 /// How long a tick that is being sent may take after a signal.
 const LAST_TICK: Duration = Duration::from_secs(5);
@@ -28,9 +28,7 @@ pub(crate) async fn run(args: &RecurArgs) -> Outcome {
     let body = Bytes::copy_from_slice(args.body.as_deref().unwrap_or_default().as_bytes());
     let mut signals = Signals::new()?;
     let fleet = Fleet::connect(&args.fleet).await?;
-    if let Some(next) = schedule.next_after(SystemTime::now()) {
-        tracing::info!("the next tick of {} is at {}", args.name, humantime::format_rfc3339_seconds(next));
-    }
+    tokio::spawn(show_next_ticks(fleet.client.diagnostics(), args.json));
     let job =
         fleet.client.topic(&args.topic).recur(&args.name, schedule).map_err(|why| Failure::usage(why.to_string()))?;
     let job = job.catch_up(args.catch_up);
@@ -54,6 +52,15 @@ pub(crate) async fn run(args: &RecurArgs) -> Outcome {
     }
     fleet.client.clone().close(CLOSE).await?;
     Ok(end)
+}
+
+/// Shows the scheduler's report of its next ticks, which the driver logs only with `--verbose`.
+async fn show_next_ticks(mut diagnostics: Diagnostics, json: bool) {
+    while let Some(diagnostic) = diagnostics.next().await {
+        if diagnostic.code() == "schedule_started" && !tracing::enabled!(tracing::Level::INFO) {
+            return logs::notice(diagnostic.message(), json);
+        }
+    }
 }
 
 async fn forget(args: &RecurArgs) -> Outcome {

@@ -194,6 +194,17 @@ fn schedulers_send_each_tick_once_and_the_doctor_reports_a_stopped_schedule() {
 }
 
 #[test]
+fn a_scheduler_shows_its_next_ticks_and_warns_about_an_ambiguous_expression() {
+    require_redis!();
+    let fleet = Fleet::new(1);
+    let scheduler = fleet.start("recur t x --name n --cron 'TZ=Asia/Tokyo 0/1 * * */1 * MON'");
+    fleet.run("consume t -g g --max 1").succeeded();
+    scheduler.signal("TERM");
+    let log = scheduler.ended().err;
+    assert!(log.contains("the next tick of the schedule n") && log.contains("crontab requires both"), "{log}");
+}
+
+#[test]
 fn the_doctor_reports_workers_that_disagree() {
     require_redis!();
     let fleet = Fleet::new(2);

@@ -7,6 +7,7 @@
 
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 use core::future::{pending, poll_fn};
 use core::pin::{Pin, pin};
 use core::task::Poll;
@@ -138,6 +139,22 @@ impl Recurring {
             }
         }
     }
+
+    /// Reports how the schedule is understood, so that a mistake shows before its first tick.
+    fn report_start(&self, now: u64) {
+        let (client, title) = (self.topic.client(), self.title());
+        for ambiguity in self.schedule.ambiguities() {
+            let message = format!("{title} {}", ambiguity.meaning);
+            client.report(Diagnostic::warning("schedule_ambiguous", message).with_remedy(ambiguity.remedy));
+        }
+        let ticks = core::iter::successors(self.schedule.next_ms(now), |tick| self.schedule.next_ms(*tick));
+        let ticks = ticks.take(3).map(text).collect::<Vec<_>>().join(", then ");
+        client.report(Diagnostic::info("schedule_started", format!("the next tick of {title} is at {ticks}")));
+    }
+
+    fn title(&self) -> String {
+        format!("the schedule {} of {}", self.name, self.topic.name())
+    }
 }
 
 /// The output of `work`, or `None` if `signal` completes first.
@@ -164,6 +181,7 @@ impl<'a> Scheduler<'a> {
         let member = format!("{}:{}", job.topic.name(), job.name);
         let mut scheduler = Self { job, member, id: 0, started: 0, last: 0, next_warning: 0 };
         scheduler.started = scheduler.wall().await?;
+        job.report_start(scheduler.started);
         // The pair may have changed while no scheduler ran.
         let [last, claimed, broker_ms] = loop {
             match admin::read_schedule(scheduler.client(), &key::schedule(&scheduler.member)).await {

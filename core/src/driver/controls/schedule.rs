@@ -3,8 +3,12 @@
 #![allow(clippy::disallowed_types, reason = "applications get the time of a tick; no clock is read")]
 
 #[cfg(feature = "cron")]
+mod cron;
+
+#[cfg(feature = "cron")]
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::vec::Vec;
 use core::time::Duration;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,6 +16,12 @@ use super::InvalidSetting;
 
 /// The start of the year 9999, in milliseconds. There are no ticks after it.
 const END_MS: u64 = 253_370_764_800_000;
+/// The lengths that parsed durations give a month and a year, in milliseconds.
+const CALENDAR_UNITS_MS: [u64; 2] = [2_630_016_000, 31_557_600_000];
+const AVERAGE_MONTH: Ambiguity = Ambiguity {
+    meaning: "counts months or years of average length since 1970, so its day and time of day drift",
+    remedy: "to follow the calendar, use a cron expression such as @monthly or @yearly",
+};
 
 /// The *ticks* of a [recurring job](crate::driver::Topic::recur): the times at which it is sent.
 #[derive(Clone, Debug)]
@@ -21,7 +31,14 @@ pub struct Schedule(Kind);
 enum Kind {
     Every(u64),
     #[cfg(feature = "cron")]
-    Cron(Box<(croner::Cron, jiff::tz::TimeZone)>),
+    Cron(Box<cron::Cron>),
+}
+
+/// A part of a schedule that other schedulers read differently.
+pub(super) struct Ambiguity {
+    /// Continues a sentence whose subject is the schedule.
+    pub(super) meaning: &'static str,
+    pub(super) remedy: &'static str,
 }
 
 impl Schedule {
@@ -42,31 +59,26 @@ impl Schedule {
     /// Ticks when the clock in `zone`, such as `Europe/Madrid` or `UTC`, matches a cron expression. Needs the feature `cron`.
     ///
     /// The expression has the five usual fields, or six with seconds first, or is a name such as `@daily`. The
-    /// [`croner`](https://docs.rs/croner) crate parses it. The rules of the zones are compiled in.
+    /// [`croner`](https://docs.rs/croner) crate parses it. The rules of the zones are compiled in. These forms work too:
+    ///
+    /// - `5/15`: every 15th value from 5.
+    /// - `CRON_TZ=Europe/Oslo 30 6 * * *`, also with `TZ=`, and `30 6 * * * Europe/Oslo`. `zone` must then be that zone or `UTC`.
+    /// - `@every 1h30m`, which means [`every`](Self::every).
+    /// - A seventh field of `*`, for the year.
+    ///
+    /// If neither the day nor the weekday is `*`, either may match; a `+` before the weekday requires both. Weekday 1 is Monday.
+    /// Where crontab or Quartz would tick at other times, a scheduler starts with the warning `schedule_ambiguous`.
     ///
     /// If the clocks go forward, a fixed time that they skip, such as `30 2 * * *`, ticks when the gap ends. If they go back,
-    /// it ticks only the first time. An expression with `*` or a step in its time fields follows the elapsed time instead.
+    /// it ticks only the first time. An expression with `*` or a step in its time fields has no tick in the gap, and
+    /// ticks at both of the repeated times.
     ///
     /// # Errors
     ///
     /// If the expression or the zone is invalid, or the expression matches no date.
     #[cfg(feature = "cron")]
     pub fn cron(expression: &str, zone: &str) -> Result<Self, InvalidSetting> {
-        use croner::parser::{CronParser, FixedTimeRule, Year};
-        let invalid = |why: &dyn core::fmt::Display| {
-            InvalidSetting(format!("invalid cron expression {expression:?}: {}", format!("{why}").escape_debug()))
-        };
-        let parser = CronParser::builder().year(Year::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let cron = parser
-            .parse(expression)
-            .map_err(|why| invalid(&format!("{why} (the fields are minute, hour, day, month and weekday)")))?;
-        let rules = jiff::tz::TimeZoneDatabase::bundled().get(zone).ok().filter(|zone| !zone.is_unknown());
-        let rules = rules.ok_or_else(|| {
-            InvalidSetting(format!("unknown time zone {zone:?}: use an IANA name such as Europe/Madrid, or UTC"))
-        })?;
-        let schedule = Self(Kind::Cron(Box::new((cron, rules))));
-        // Without a year, an expression that matches once matches again and again.
-        schedule.next_ms(0).map(|_| schedule).ok_or_else(|| invalid(&"it matches no date"))
+        cron::parse(expression, zone)
     }
 
     /// Returns the first tick after `time`, or `None` beyond the year 9998.
@@ -76,16 +88,23 @@ impl Schedule {
         self.next_ms(ms).map(time_of)
     }
 
+    pub(super) fn ambiguities(&self) -> Vec<Ambiguity> {
+        match &self.0 {
+            Kind::Every(period) if CALENDAR_UNITS_MS.iter().any(|unit| period.is_multiple_of(*unit)) => {
+                [AVERAGE_MONTH].into()
+            }
+            Kind::Every(_) => Vec::new(),
+            #[cfg(feature = "cron")]
+            Kind::Cron(cron) => cron.ambiguities(),
+        }
+    }
+
     /// The first tick after a Unix time in milliseconds.
     pub(super) fn next_ms(&self, after: u64) -> Option<u64> {
         let tick = match &self.0 {
             Kind::Every(period) => (after / period + 1).checked_mul(*period)?,
             #[cfg(feature = "cron")]
-            Kind::Cron(parts) => {
-                let start = jiff::Timestamp::from_second(i64::try_from(after / 1_000).ok()?).ok()?;
-                let tick = parts.0.find_next_occurrence(&start.to_zoned_datetime(parts.1.clone()), false).ok()?;
-                u64::try_from(tick.timestamp().as_millisecond()).ok()?
-            }
+            Kind::Cron(cron) => cron.next_ms(after)?,
         };
         (tick < END_MS).then_some(tick)
     }
@@ -141,6 +160,63 @@ mod tests {
         assert_eq!(madrid("30 2 * * *", "2027-10-31T01:10:00Z", 1), ["11-01T01:30"]);
         let hourly = madrid("30 * * * *", "2027-10-30T23:00:00Z", 4);
         assert_eq!(hourly, ["10-30T23:30", "10-31T00:30", "10-31T01:30", "10-31T02:30"]);
+    }
+
+    #[test]
+    fn a_step_follows_the_local_clock() {
+        let madrid = |from| ticks("0 */2 * * *", "Europe/Madrid", from, 2);
+        assert_eq!(madrid("2027-03-27T22:30:00Z"), ["03-27T23:00", "03-28T02:00"]);
+        assert_eq!(madrid("2027-10-30T23:00:00Z"), ["10-31T00:00", "10-31T01:00"]);
+    }
+
+    #[test]
+    fn the_forms_of_other_schedulers_are_accepted() {
+        for (pasted, own, zone) in [
+            ("5/15 * * * *", "5,20,35,50 * * * *", "UTC"),
+            ("0 0 0 1/10 Apr/3 ?", "0 0 1,11,21,31 4,7,10 *", "UTC"),
+            ("0 0 * * mon/2", "0 0 * * 1,3,5", "UTC"),
+            ("0 15 10 ? * FRI *", "15 10 * * 5", "UTC"),
+            ("30 6 L * * Europe/Oslo", "30 6 L * *", "Europe/Oslo"),
+            ("30 6 * * * Japan", "30 6 * * *", "Japan"),
+            ("CRON_TZ=Europe/Oslo  30 6 * * *", "30 6 * * *", "Europe/Oslo"),
+            ("TZ=Asia/Tokyo @daily", "0 0 * * *", "Asia/Tokyo"),
+            ("@every 1h60m", "0 */2 * * *", "UTC"),
+        ] {
+            let ticks = |expression, zone| ticks(expression, zone, "2027-03-27T12:00:00Z", 9);
+            assert_eq!(ticks(pasted, "UTC"), ticks(own, zone), "{pasted}");
+            assert_eq!(ticks(pasted, zone), ticks(own, zone), "{pasted}");
+        }
+        for (bad, text) in [
+            ("TZ=Europe/Oslo @daily", "name only one zone"),
+            ("0 3 * * * Europe/Olso", "unknown time zone \"Europe/Olso\""),
+            ("TZ=Asia/Tokyo", "invalid cron"),
+            ("@every", "invalid cron"),
+            ("@every 0s", "invalid period"),
+            ("61/5 * * * *", "invalid cron"),
+            ("5/0 * * * *", "invalid cron"),
+        ] {
+            let error = Schedule::cron(bad, "Asia/Tokyo").unwrap_err().to_string();
+            assert!(error.contains(text), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_what_other_schedulers_read_differently_is_ambiguous() {
+        let found = |expression| Schedule::cron(expression, "UTC").unwrap().ambiguities();
+        for (ambiguous, text, clear) in [
+            ("0 3 1-7 * */7", "requires both", ["0 3 1-7 * +*/7", "0 3 * * */7"]),
+            ("0 0 3 */2 * MON", "requires both", ["0 3 1-31/2 * MON", "0 3 */2 * ?"]),
+            ("0 0 3 ? * 6#3", "Quartz", ["0 0 3 ? * FRI#3", "0 0 3 * * 6"]),
+            ("0 2-23/12 * * * Europe/Madrid", "clocks", ["0 2-23/12 * * *", "0 2,14 * * * Europe/Madrid"]),
+            ("0-59/20 2 * * * CET", "clocks", ["0-59/20 9 * * * CET", "*/20 2 * * * CET"]),
+            ("@every 3 months", "average", ["@every 90d", "@monthly"]),
+            ("@every 1 year", "average", ["@every 365d", "@yearly"]),
+        ] {
+            assert!(matches!(&found(ambiguous)[..], [only] if only.meaning.contains(text)), "{ambiguous}");
+            assert!(clear.into_iter().all(|clear| found(clear).is_empty()), "{clear:?}");
+        }
+        // A Friday: the warning does not change the meaning.
+        assert_eq!(ticks("0 3 1-7 * */7", "UTC", "2026-12-31T00:00:00Z", 1), ["01-01T03:00"]);
     }
 
     #[test]

@@ -146,7 +146,7 @@ pub(crate) struct JobWaitArgs {
 /// Send a message at every tick of a schedule, until stopped
 ///
 /// Run it in any number of processes with the same TOPIC and --name; together they send each tick once. Each message has
-/// the header flota-tick with the time of its tick. A new schedule starts from the present.
+/// the header flota-tick with the time of its tick. A new or changed schedule starts from the present.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("schedule").required(true)), mut_arg("name", |fleet| fleet.long("fleet-name")))]
 #[command(override_usage = "flota recur [OPTIONS] --name <NAME> <--cron <EXPR>|--every <DURATION>> <TOPIC> <BODY>
@@ -179,6 +179,10 @@ pub(crate) struct RecurArgs {
     /// After an outage, send the latest missed tick if it is at most DURATION old
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = seconds, conflicts_with = "forget")]
     pub(crate) catch_up: Duration,
+    /// Skip a tick, with a warning, while the previous one waits or runs in any group. A retry that waits for its delay
+    /// counts only if the consumers use --track
+    #[arg(long, conflicts_with = "forget")]
+    pub(crate) no_overlap: bool,
     /// Delete the schedule's record and exit, so that `flota doctor` no longer reports it as stopped
     #[arg(long, group = "schedule")]
     pub(crate) forget: bool,

@@ -31,7 +31,7 @@ pub(crate) async fn run(args: &RecurArgs) -> Outcome {
     tokio::spawn(show_next_ticks(fleet.client.diagnostics(), args.json));
     let job =
         fleet.client.topic(&args.topic).recur(&args.name, schedule).map_err(|why| Failure::usage(why.to_string()))?;
-    let job = job.catch_up(args.catch_up);
+    let job = if args.no_overlap { job.no_overlap() } else { job }.catch_up(args.catch_up);
     let (stop, stopped) = oneshot::channel::<()>();
     let message = |tick| {
         tracing::info!("sending the tick {}", humantime::format_rfc3339_seconds(tick));

@@ -205,6 +205,19 @@ fn a_scheduler_shows_its_next_ticks_and_warns_about_an_ambiguous_expression() {
 }
 
 #[test]
+fn a_scheduler_says_why_it_skips_a_tick() {
+    require_redis!();
+    let fleet = Fleet::new(1);
+    let _worker = fleet.start("consume t -g g --track 1h --concurrency 100 --exec 'sleep 600'");
+    let scheduler = fleet.start("recur t x --name n --every 500ms --no-overlap");
+    let record = || fleet.0[0].ask(&["HMGET", "streaming:mq:recur:t:n", "last", "sent"]);
+    eventually(record, |ticks| matches!(&ticks[..], [last, sent] if sent != "0" && last > sent));
+    scheduler.signal("TERM");
+    let log = scheduler.ended().err;
+    assert!(log.contains("skips the tick") && log.contains("in group g"), "{log}");
+}
+
+#[test]
 fn the_doctor_reports_workers_that_disagree() {
     require_redis!();
     let fleet = Fleet::new(2);

@@ -1,6 +1,9 @@
 //! Reading and deleting the records of recurring jobs.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
 
 use super::{Access, Admin, Broker, check, parse, words};
 use crate::command::Command;
@@ -28,15 +31,41 @@ impl Admin {
     }
 }
 
-/// The latest sent tick, claimed tick and time of all available brokers, in milliseconds.
-pub(in crate::driver) async fn read_schedule(client: &Client, record: &Key) -> Result<[Option<u64>; 3], Error> {
+/// One broker's record of a schedule. Ticks are Unix milliseconds, or 0 if there is none.
+#[derive(Clone, Debug, Default)]
+pub(in crate::driver) struct ScheduleRecord {
+    /// The last tick that was sent or skipped.
+    pub(in crate::driver) last: u64,
+    /// The tick that the writer expected next. The writer may not have known `last` yet.
+    pub(in crate::driver) next: u64,
+    pub(in crate::driver) claim: u64,
+    /// The last tick whose send has begun.
+    pub(in crate::driver) sent: u64,
+    /// The writer's schedule. Release 0.1.0 does not store it.
+    pub(in crate::driver) identity: Option<String>,
+    /// The remaining lifetime. The record with the longest was written last, whatever the brokers' clocks say.
+    pub(in crate::driver) ttl_ms: u64,
+}
+
+/// The records of all available brokers, and the latest of their clocks in milliseconds.
+pub(in crate::driver) async fn read_schedule(client: &Client, key: &Key) -> Result<(Vec<ScheduleRecord>, u64), Error> {
     let read = |broker: Broker| async move {
-        // A claim that is read first has been finished if the last tick has reached it.
-        let claimed = broker.tick(record, "claim").await?;
-        Ok([broker.tick(record, "last").await?, claimed, Some(broker.read(Command::Time, parse::time).await?)])
+        let ttl_ms = broker.read(words(["PTTL", key.as_str()]), |reply| parse::number(reply).or(Some(0))).await?;
+        let record = broker.read(words(["HGETALL", key.as_str()]), |reply| Some(parse_record(reply, ttl_ms))).await?;
+        Ok((record, broker.read(Command::Time, parse::time).await?))
     };
-    let all = Admin { allows_partial: true, ..client.admin() }.scope(Access::Read).await?.each(read).await?;
-    Ok([0, 1, 2].map(|field| all.iter().filter_map(|of| of[field]).max()))
+    let all = client.admin().allow_partial().scope(Access::Read).await?.each(read).await?;
+    let now_ms = all.iter().map(|(_, now_ms)| *now_ms).max().unwrap_or(u64::MAX);
+    Ok((all.into_iter().filter_map(|(record, _)| record).collect(), now_ms))
+}
+
+fn parse_record(reply: &Reply, ttl_ms: u64) -> Option<ScheduleRecord> {
+    let fields: BTreeMap<&str, &str> = parse::pairs(reply)?.into_iter().collect();
+    let tick = |name: &str| fields.get(name)?.parse::<u64>().ok();
+    let (last, next, claim) = (tick("last")?, tick("next").unwrap_or(0), tick("claim").unwrap_or(0));
+    let identity = fields.get("schedule").map(|text| String::from(*text));
+    // Release 0.1.0 sends every tick that it claims.
+    Some(ScheduleRecord { last, next, claim, sent: tick("sent").unwrap_or(claim), identity, ttl_ms })
 }
 
 impl Broker {

@@ -5,15 +5,20 @@
 
 #![allow(clippy::disallowed_types, reason = "applications get the time of a tick; no clock is read")]
 
+mod ticks;
+
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::fmt;
 use core::future::{pending, poll_fn};
 use core::pin::{Pin, pin};
 use core::task::Poll;
 use core::time::Duration;
 use std::time::SystemTime;
 
+use self::ticks::{Overlap, Step, Ticks};
 use super::gates::Request;
 use super::pair::Pair;
 use super::schedule::time_of;
@@ -24,7 +29,7 @@ use crate::driver::client::{BrokerInfo, Client, Error, Stopped};
 use crate::driver::message::{self, Completion};
 use crate::driver::{Topic, admin};
 use crate::key;
-use crate::name::is_name;
+use crate::name::{MessageId, is_name};
 use crate::topic::{BadName, Message};
 
 static RECUR: Lua = Lua::new(include_str!("scripts/recur.lua"));
@@ -39,8 +44,6 @@ const HEARTBEAT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(200);
 /// How long a new scheduler leaves overdue ticks to a running one, which would send all of them.
 const CATCH_UP_DELAY: Duration = Duration::from_millis(500);
-/// A running scheduler sends every tick that is at most this late. It covers an expired claim and a failover.
-const LATE_MS: u64 = 30_000;
 /// The shortest time between two warnings about failures.
 const WARNING_PAUSE_MS: u64 = 60_000;
 
@@ -62,8 +65,8 @@ const WARNING_PAUSE_MS: u64 = 60_000;
 /// schedulers share no broker. The copies have the same id, so [`dedupe`](crate::driver::Group::dedupe) skips them.
 ///
 /// A tick is due once this host's clock and that of a broker have reached it. If its scheduler dies before the send, it is
-/// 10 s late. A schedule that has no record on any broker starts from the present. Records expire 30 days after the last
-/// scheduler stops.
+/// 10 s late. A schedule that has no record on any broker starts from the present, and so does one whose expression, zone or
+/// period has changed. Records expire 30 days after the last scheduler stops.
 #[derive(Clone, Debug)]
 #[must_use = "a recurring job sends nothing until you await `run` or `run_until`"]
 pub struct Recurring {
@@ -71,6 +74,7 @@ pub struct Recurring {
     name: String,
     schedule: Schedule,
     catch_up: Duration,
+    may_overlap: bool,
 }
 
 impl Topic {
@@ -84,7 +88,13 @@ impl Topic {
         if !is_name(name) {
             return Err(InvalidSetting(format!("invalid schedule: {}", BadName(name.into()))));
         }
-        Ok(Recurring { topic: self.clone(), name: name.into(), schedule, catch_up: Duration::from_secs(3_600) })
+        Ok(Recurring {
+            topic: self.clone(),
+            name: name.into(),
+            schedule,
+            catch_up: Duration::from_secs(3_600),
+            may_overlap: true,
+        })
     }
 }
 
@@ -95,6 +105,16 @@ impl Recurring {
     /// sent, and the warning `ticks_skipped` reports the others.
     pub fn catch_up(self, age: Duration) -> Self {
         Self { catch_up: age, ..self }
+    }
+
+    /// Skips a tick while the last sent one waits or runs in any group, with the warning `tick_overlaps`. A skipped tick is not
+    /// sent later. Set this in every process that runs the schedule. By default, every tick is sent.
+    ///
+    /// A retry that waits for its delay counts only if the group [tracks](crate::driver::Group::track) its jobs. If the last
+    /// tick's state cannot be read, as while a broker is unavailable, the next waits for up to 10 s. It is then sent with the
+    /// warning `overlap_unchecked`.
+    pub fn no_overlap(self) -> Self {
+        Self { may_overlap: false, ..self }
     }
 
     /// Sends `message(tick)` at every tick, until the client is closed. Prefer [`run_until`](Self::run_until), because dropping
@@ -125,16 +145,14 @@ impl Recurring {
         let Some(scheduler) = unless(signal.as_mut(), Scheduler::start(self)).await else { return Ok(()) };
         let mut scheduler = scheduler?;
         loop {
-            let Some(tick) = unless(signal.as_mut(), self.topic.client().polling(scheduler.next_due())).await else {
-                return Ok(());
-            };
+            let Some(tick) = unless(signal.as_mut(), scheduler.next_due()).await else { return Ok(()) };
             let tick = tick?;
-            let has_claim = scheduler.write(tick).await?.is_some_and(|(_, has_claim)| has_claim);
-            let is_sent = has_claim && {
+            let is_sent = scheduler.claim(tick).await? && {
                 let message = message(time_of(tick)).into();
                 scheduler.send(tick, message).await?
             };
-            if !is_sent && unless(signal.as_mut(), scheduler.client().sleep(POLL)).await.is_none() {
+            let is_finished = is_sent || scheduler.ticks.last() >= tick;
+            if !is_finished && unless(signal.as_mut(), scheduler.client().sleep(POLL)).await.is_none() {
                 return Ok(());
             }
         }
@@ -150,6 +168,10 @@ impl Recurring {
         let ticks = core::iter::successors(self.schedule.next_ms(now), |tick| self.schedule.next_ms(*tick));
         let ticks = ticks.take(3).map(text).collect::<Vec<_>>().join(", then ");
         client.report(Diagnostic::info("schedule_started", format!("the next tick of {title} is at {ticks}")));
+    }
+
+    fn message_id(&self, tick: u64) -> MessageId {
+        MessageId::of(format!("{}@{}", self.name, text(tick)).as_bytes())
     }
 
     fn title(&self) -> String {
@@ -170,20 +192,19 @@ struct Scheduler<'a> {
     /// The schedule's name in the index.
     member: String,
     id: u64,
-    started: u64,
-    /// The last tick that is known to be sent or skipped.
-    last: u64,
+    ticks: Ticks<'a>,
     next_warning: u64,
 }
 
 impl<'a> Scheduler<'a> {
     async fn start(job: &'a Recurring) -> Result<Self, Error> {
         let member = format!("{}:{}", job.topic.name(), job.name);
-        let mut scheduler = Self { job, member, id: 0, started: 0, last: 0, next_warning: 0 };
-        scheduler.started = scheduler.wall().await?;
-        job.report_start(scheduler.started);
+        let now = wall(job.topic.client()).await?;
+        job.report_start(now);
+        let ticks = Ticks::new(&job.schedule, job.catch_up, now);
+        let mut scheduler = Self { job, member, id: 0, ticks, next_warning: 0 };
         // The pair may have changed while no scheduler ran.
-        let [last, claimed, broker_ms] = loop {
+        let (records, broker_ms) = loop {
             match admin::read_schedule(scheduler.client(), &key::schedule(&scheduler.member)).await {
                 Ok(found) => break found,
                 Err(Error::Stopped) => return Err(Error::Stopped),
@@ -192,12 +213,12 @@ impl<'a> Scheduler<'a> {
             scheduler.client().sleep(POLL).await?;
         };
         scheduler.id = scheduler.pair().await?.1;
-        // A wrong clock of this host must not put the last tick into the future.
-        scheduler.last = last.unwrap_or(scheduler.started.min(broker_ms.unwrap_or(u64::MAX)));
-        if claimed > Some(scheduler.last) {
-            // This may be the restart of a scheduler that died during a tick, which is no outage.
-            scheduler.started = scheduler.last;
-        } else if job.schedule.next_ms(scheduler.last).is_some_and(|next| next <= scheduler.started) {
+        let past = scheduler.ticks.resume(&records, broker_ms);
+        if let Some(tick) = past {
+            let message = format!("{} has changed, and does not catch up on {}", job.title(), text(tick));
+            scheduler.client().report(Diagnostic::info("schedule_changed", message));
+        }
+        if past.is_some() || scheduler.ticks.is_behind() {
             scheduler.client().sleep(CATCH_UP_DELAY).await?;
         }
         Ok(scheduler)
@@ -205,10 +226,6 @@ impl<'a> Scheduler<'a> {
 
     fn client(&self) -> &'a Client {
         self.job.topic.client()
-    }
-
-    async fn wall(&self) -> Result<u64, Stopped> {
-        Ok(self.client().now().await?.wall.0.max(0).unsigned_abs())
     }
 
     /// The record pair, and a random number.
@@ -226,17 +243,21 @@ impl<'a> Scheduler<'a> {
         let keys = [key::schedule(&self.member), key::SCHEDULES.into()];
         let (mut broker_ms, mut has_claim) = (None, tick > 0);
         for broker in self.pair().await?.0 {
-            let next = self.job.schedule.next_ms(self.last).unwrap_or(0);
+            let (last, next, sent) =
+                (self.ticks.last(), self.ticks.upcoming().unwrap_or(0), self.ticks.sent().unwrap_or(0));
             let [claim, record] = [CLAIM, RECORD].map(|time| time.as_millis() as u64);
-            let args = [self.last, next, if has_claim { tick } else { 0 }, self.id, claim, record].map(word);
+            let args = [last, next, if has_claim { tick } else { 0 }, self.id, claim, record, sent].map(word);
+            let args = args.into_iter().chain([self.job.schedule.identity().into()]);
             let call = RECUR.call(&keys, [word(&self.member)].into_iter().chain(args));
             let request = |ticket| message::Message::Control(Request::Script(broker, call, ticket).into());
             let Ok(Completion::Script(result)) = self.client().inbox().push_with_ticket(request).await else {
                 return Err(Stopped);
             };
             match result.map(|reply| numbers(&reply)).as_deref() {
-                Ok(&[last, now, claimed]) => {
-                    (self.last, broker_ms) = (self.last.max(last), broker_ms.max(Some(now)));
+                Ok(&[last, now, claimed, sent]) => {
+                    self.ticks.finish(last);
+                    self.ticks.begin(sent);
+                    broker_ms = broker_ms.max(Some(now));
                     has_claim &= claimed == 1;
                 }
                 // The other broker decides alone.
@@ -246,7 +267,7 @@ impl<'a> Scheduler<'a> {
                 _ => return Ok(None),
             }
         }
-        let wall = self.wall().await?;
+        let wall = wall(self.client()).await?;
         Ok(broker_ms.map(|broker_ms| (wall.min(broker_ms), has_claim)))
     }
 
@@ -255,77 +276,109 @@ impl<'a> Scheduler<'a> {
         loop {
             let ready = |fleet: &[BrokerInfo]| fleet.iter().filter(|of| of.ready).map(|of| of.id).collect::<Pair>();
             let before = ready(&self.client().fleet());
-            let pause = match self.write(0).await? {
-                Some((now, _)) => match self.job.schedule.next_ms(self.last).unwrap_or(u64::MAX) {
-                    next if next > now => Duration::from_millis(next - now),
-                    next => match self.skip_missed(next, now) {
-                        Some(tick) => return Ok(tick),
-                        None => continue,
-                    },
-                },
+            let pause = match self.write(0).await?.map(|(now, _)| self.ticks.step(now)) {
+                Some(Step::Claim(tick)) => return Ok(tick),
+                Some(Step::Wait(time)) => HEARTBEAT.min(time),
+                Some(Step::Missed(ticks)) => {
+                    let (title, first, last) = (self.job.title(), text(*ticks.start()), text(*ticks.end()));
+                    let message = format!("{title} skips its missed ticks from {first} to {last}");
+                    self.client().report(Diagnostic::warning("ticks_skipped", message).with_remedy(
+                        "only the latest missed tick is sent, within the catch-up time; run more schedulers to miss none",
+                    ));
+                    continue;
+                }
                 None => POLL,
             };
             let changed = pin!(self.client().until(|fleet| ready(fleet) != before));
-            unless(changed, self.client().poll_pause(HEARTBEAT, pause)).await.transpose()?;
+            unless(changed, self.client().sleep(pause)).await.transpose()?;
         }
     }
 
-    /// Returns the tick to send, given that `next` is due, or `None` if all missed ticks are too old.
-    fn skip_missed(&mut self, next: u64, now: u64) -> Option<u64> {
-        let missed_until = self.started.min(now).max(now.saturating_sub(LATE_MS));
-        let Some(latest) = self.job.schedule.last_ms(self.last, missed_until) else { return Some(next) };
-        let is_recent = u128::from(now - latest) <= self.job.catch_up.as_millis();
-        if !is_recent || latest > next {
-            self.last = if is_recent { self.job.schedule.last_ms(self.last, latest - 1)? } else { latest };
-            let (name, topic, first, last) = (&self.job.name, self.job.topic.name(), text(next), text(self.last));
-            let message = format!("the schedule {name} of {topic} skips its missed ticks from {first} to {last}");
-            self.client().report(Diagnostic::warning("ticks_skipped", message).with_remedy(
-                "only the latest missed tick is sent, within the catch-up time; run more schedulers to miss none",
-            ));
+    /// Claims a tick, and skips it if it must not overlap the previous one. Returns whether to send it now.
+    async fn claim(&mut self, tick: u64) -> Result<bool, Stopped> {
+        let job = self.job;
+        let Some((now, true)) = self.write(tick).await? else { return Ok(false) };
+        let Some(previous) = self.ticks.sent().filter(|_| !job.may_overlap) else { return Ok(true) };
+        let admin = self.client().admin().allow_partial();
+        let lookup = Box::pin(admin.job(job.topic.name(), job.message_id(previous), None));
+        let found = self.keeping_claim(tick, lookup).await?;
+        let (title, time, previous) = (job.title(), text(tick), text(previous));
+        match self.ticks.overlap(tick, found.as_deref().ok(), now) {
+            Overlap::Send => return Ok(true),
+            Overlap::LookAgain => return Ok(false),
+            Overlap::SendUnchecked => {
+                let cause = found.as_ref().map_or_else(ToString::to_string, |_| "a broker is unavailable".into());
+                let message = format!("{title} sends the tick {time}, although {previous} may be unfinished: {cause}");
+                let remedy = "restore the broker; a concurrency limit of 1 keeps the runs apart meanwhile";
+                self.client().report(Diagnostic::warning("overlap_unchecked", message).with_remedy(remedy));
+                return Ok(true);
+            }
+            Overlap::Skip(status) => {
+                let (state, group) = (status.state, status.group.escape_debug());
+                let message = format!("{title} skips the tick {time}, because {previous} is {state} in group {group}");
+                let remedy = "if this continues, check the group's consumers, or delete the group if it is unused";
+                self.client().report(Diagnostic::warning("tick_overlaps", message).with_remedy(remedy));
+            }
+            Overlap::AlreadySent => {}
         }
-        is_recent.then_some(latest)
+        self.finish(tick).await.map(|()| false)
     }
 
     /// Sends the message of a claimed tick and records it. Returns `false` if the send should be repeated.
     async fn send(&mut self, tick: u64, message: Message) -> Result<bool, Error> {
-        let (job, time) = (self.job, text(tick));
-        let message = message.unique(format!("{}@{time}", job.name)).header("flota-tick", time);
-        let mut send = pin!(job.topic.send(message));
-        let renew = async {
+        let job = self.job;
+        self.ticks.begin(tick);
+        if !job.may_overlap {
+            // If this process dies after the send, the next scheduler must know which message to look for.
+            self.write(tick).await?;
+        }
+        let message = message.id(job.message_id(tick)).header("flota-tick", text(tick));
+        match self.keeping_claim(tick, job.topic.send(message)).await? {
+            Ok(_) => Ok(self.finish(tick).await.map(|()| true)?),
+            Err(error @ Error::Op(_)) => Ok(self.warn(&error).await.map(|()| false)?),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Awaits `work`, and renews the claim of `tick` meanwhile.
+    async fn keeping_claim<T>(&mut self, tick: u64, work: impl Future<Output = T>) -> Result<T, Stopped> {
+        let mut work = pin!(work);
+        let mut renew = Box::pin(async {
             loop {
                 self.client().sleep(CLAIM_RENEWAL).await?;
                 self.write(tick).await?;
             }
-        };
-        let mut renew = alloc::boxed::Box::pin(renew);
-        let result = poll_fn(|cx| match send.as_mut().poll(cx) {
-            Poll::Ready(result) => Poll::Ready(result),
-            Poll::Pending => renew.as_mut().poll(cx).map(|stopped: Result<_, Stopped>| Ok(stopped?)),
         });
-        let result = result.await;
-        drop(renew);
-        match result {
-            Ok(_) => self.last = self.last.max(tick),
-            Err(error @ Error::Op(_)) => return Ok(self.warn(&error).await.map(|()| false)?),
-            Err(error) => return Err(error),
-        }
-        // A scheduler that stops now must not leave the tick unrecorded.
+        poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Ready(output) => Poll::Ready(Ok(output)),
+            Poll::Pending => renew.as_mut().poll(cx),
+        })
+        .await
+    }
+
+    /// Records that a tick was sent or skipped, at once, because the scheduler may be about to stop.
+    async fn finish(&mut self, tick: u64) -> Result<(), Stopped> {
+        self.ticks.finish(tick);
         if self.write(0).await?.is_none() {
             self.write(0).await?;
         }
-        Ok(true)
+        Ok(())
     }
 
-    async fn warn(&mut self, error: &Error) -> Result<(), Stopped> {
-        let now = self.wall().await?;
+    async fn warn(&mut self, error: &impl fmt::Display) -> Result<(), Stopped> {
+        let now = wall(self.client()).await?;
         if self.next_warning <= now {
             self.next_warning = now + WARNING_PAUSE_MS;
-            let message = format!("cannot run the schedule {} of {}: {error}", self.job.name, self.job.topic.name());
+            let message = format!("cannot run {}: {error}", self.job.title());
             self.client()
                 .report(Diagnostic::warning("recur_failed", message).with_remedy("the scheduler keeps trying"));
         }
         Ok(())
     }
+}
+
+async fn wall(client: &Client) -> Result<u64, Stopped> {
+    Ok(client.now().await?.wall.0.max(0).unsigned_abs())
 }
 
 /// A tick in RFC 3339, with milliseconds only if it has any.

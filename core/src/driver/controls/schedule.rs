@@ -8,6 +8,7 @@ mod cron;
 #[cfg(feature = "cron")]
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -86,6 +87,15 @@ impl Schedule {
     pub fn next_after(&self, time: SystemTime) -> Option<SystemTime> {
         let ms = u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).ok()?;
         self.next_ms(ms).map(time_of)
+    }
+
+    /// The text by which a record recognises this schedule. It is stored, so its form must not change.
+    pub(super) fn identity(&self) -> String {
+        match &self.0 {
+            Kind::Every(period) => format!("@every {period}ms"),
+            #[cfg(feature = "cron")]
+            Kind::Cron(cron) => format!("{cron}"),
+        }
     }
 
     pub(super) fn ambiguities(&self) -> Vec<Ambiguity> {
@@ -217,6 +227,14 @@ mod tests {
         }
         // A Friday: the warning does not change the meaning.
         assert_eq!(ticks("0 3 1-7 * */7", "UTC", "2026-12-31T00:00:00Z", 1), ["01-01T03:00"]);
+    }
+
+    #[test]
+    fn the_stored_identity_ignores_the_spelling() {
+        for same in ["@weekly", "0  0 * * sun", "0 0 0 ? * 0 *", "TZ=europe/oslo 0 0 * * 0"] {
+            assert_eq!(Schedule::cron(same, "Europe/Oslo").unwrap().identity(), "0 0 0 * * 0 Europe/Oslo");
+        }
+        assert_eq!(Schedule::cron("@every 1m", "UTC").unwrap().identity(), "@every 60000ms");
     }
 
     #[test]

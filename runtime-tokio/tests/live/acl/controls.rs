@@ -43,7 +43,11 @@ async fn every_control_works_with_the_smallest_acl_in_a_namespace() {
     assert_eq!(group.wait(cancelled, PATIENCE).await.unwrap().state, TrackedState::Cancelled);
     let mut ticks = within(client.topic("ticks").group("g").subscribe()).await.unwrap();
     let job = client.topic("ticks").recur("each", Schedule::every(Duration::from_millis(100)).unwrap()).unwrap();
-    within(job.run_until(ticks.next(), |_| "tick")).await.unwrap();
+    let two_ticks = async {
+        ticks.next().await.unwrap().done();
+        ticks.next().await
+    };
+    within(job.no_overlap().run_until(two_ticks, |_| "tick")).await.unwrap();
     assert_eq!(refused(&servers), [""; 0]);
 
     set_user(3);

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
-use flota_core::driver::app::{Client, HandlerResult, Job, Message, Schedule};
+use flota_core::driver::app::{Client, HandlerResult, Job, Message, Recurring, Schedule};
 use flota_sim::apps::{Apps, Env, check};
 use tokio::time::sleep;
 
@@ -86,6 +86,54 @@ fn after_an_outage_only_the_latest_missed_tick_is_sent_and_only_if_it_is_recent(
             });
         apps.run().unwrap();
     }
+}
+
+/// Runs a schedule from `from` to `until`, in seconds after the Unix second `base`. Each body is its tick in those terms.
+async fn run_between(job: Recurring, env: &Env, base: u64, [from, until]: [u64; 2]) {
+    let reach = |second: u64| sleep(Duration::from_millis((base + second) * 1_000 - now_ms(env)));
+    reach(from).await;
+    let body = |tick: std::time::SystemTime| (tick.duration_since(UNIX_EPOCH).unwrap().as_secs() - base).to_string();
+    job.run_until(reach(until), body).await.unwrap();
+}
+
+fn every(client: &Client, seconds: u32) -> Recurring {
+    client.topic("ticks").recur("each", Schedule::every(seconds * SECOND).unwrap()).unwrap()
+}
+
+fn next_minute(env: &Env) -> u64 {
+    (now_ms(env) / 60_000 + 1) * 60
+}
+
+#[test]
+fn a_changed_schedule_sends_no_tick_of_the_past_in_a_rolling_deploy_or_after_downtime() {
+    for old_stops in [32, 56] {
+        let apps = Apps::new(1).brokers(3).test(async move |client, env| {
+            let base = next_minute(&env);
+            let run = |period, times| run_between(every(&client, period), &env, base, times);
+            // The last scheduler finds its own schedule in the record, and catches up.
+            tokio::join!(biased; run(30, [25, old_stops]), run(20, [43, 65]), run(20, [47, 65]), run(20, [85, 88]));
+            assert_eq!(ticks(&env), [30, 60, 80]);
+            Ok(())
+        });
+        apps.run().unwrap();
+    }
+}
+
+#[test]
+fn ticks_are_skipped_while_the_last_sent_one_runs_even_across_a_restart() {
+    let apps = |seed| {
+        let worker = |client: Client, _| {
+            client.topic("ticks").group("g").concurrency(4).track(600 * SECOND).run(|_| sleep(17 * SECOND))
+        };
+        Apps::new(seed).brokers(3).service("worker", 1, worker).test(async |client, env| {
+            let base = next_minute(&env);
+            let run = |times| run_between(every(&client, 5).no_overlap(), &env, base, times);
+            tokio::join!(biased; run([2, 31]), run([3, 31]), run([33, 52]));
+            assert_eq!(ticks(&env), [5, 25, 45]);
+            Ok(())
+        })
+    };
+    check(0..3, apps).unwrap();
 }
 
 #[test]

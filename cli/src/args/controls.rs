@@ -9,7 +9,7 @@ use flota_core::topic::MessageId;
 use super::examples;
 use super::fleet::FleetArgs;
 use super::metrics::MetricsArgs;
-use super::values::{count, name, positive_seconds, rate, seconds, topic};
+use super::values::{count, header, name, positive_seconds, rate, seconds, topic};
 
 /// The limit that `consume` shares with other workers.
 #[derive(Debug, Args)]
@@ -183,6 +183,15 @@ pub(crate) struct RecurArgs {
     /// counts only if the consumers use --track
     #[arg(long, conflicts_with = "forget")]
     pub(crate) no_overlap: bool,
+    /// The key of each message; messages with the same key go to the same partition of the same broker [default: no key]
+    #[arg(long, conflicts_with = "forget")]
+    pub(crate) key: Option<String>,
+    /// Add a header to each message, as NAME=VALUE or "NAME: VALUE"; may be repeated
+    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = tick_header, conflicts_with = "forget")]
+    pub(crate) headers: Vec<(String, String)>,
+    /// Expire each message DURATION after it is stored, such as 10m; consumers skip expired messages [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = positive_seconds, conflicts_with = "forget")]
+    pub(crate) expires: Option<Duration>,
     /// Delete the schedule's record and exit, so that `flota doctor` no longer reports it as stopped
     #[arg(long, group = "schedule")]
     pub(crate) forget: bool,
@@ -193,4 +202,12 @@ pub(crate) struct RecurArgs {
     pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) monitoring: MetricsArgs,
+}
+
+fn tick_header(text: &str) -> Result<(String, String), String> {
+    let (name, value) = header(text)?;
+    if name.eq_ignore_ascii_case("flota-tick") {
+        return Err("the scheduler sets flota-tick to the time of the tick; use another name".to_string());
+    }
+    Ok((name, value))
 }

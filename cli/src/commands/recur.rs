@@ -4,7 +4,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use flota_tokio::{Diagnostics, Schedule};
+use flota_tokio::{Diagnostics, Message, Schedule};
 use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -25,7 +25,6 @@ pub(crate) async fn run(args: &RecurArgs) -> Outcome {
         (None, None) => return interruptible(forget(args)).await,
     };
     let schedule = schedule.map_err(|why| Failure::usage(why.to_string()))?;
-    let body = Bytes::copy_from_slice(args.body.as_deref().unwrap_or_default().as_bytes());
     let mut signals = Signals::new()?;
     let fleet = Fleet::connect(&args.fleet).await?;
     tokio::spawn(show_next_ticks(fleet.client.diagnostics(), args.json));
@@ -35,7 +34,7 @@ pub(crate) async fn run(args: &RecurArgs) -> Outcome {
     let (stop, stopped) = oneshot::channel::<()>();
     let message = |tick| {
         tracing::info!("sending the tick {}", humantime::format_rfc3339_seconds(tick));
-        body.clone()
+        message(args)
     };
     let failed =
         |why| Failure::new("recur", format!("cannot run the schedule {} of topic {}: {why}", args.name, args.topic));
@@ -52,6 +51,17 @@ pub(crate) async fn run(args: &RecurArgs) -> Outcome {
     }
     fleet.client.clone().close(CLOSE).await?;
     Ok(end)
+}
+
+fn message(args: &RecurArgs) -> Message {
+    let mut message = Message::new(Bytes::copy_from_slice(args.body.as_deref().unwrap_or_default().as_bytes()));
+    if let Some(key) = &args.key {
+        message = message.key_str(key);
+    }
+    if let Some(after) = args.expires {
+        message = message.expires(after);
+    }
+    args.headers.iter().fold(message, |message, (name, value)| message.header_str(name, value))
 }
 
 /// Shows the scheduler's report of its next ticks, which the driver logs only with `--verbose`.

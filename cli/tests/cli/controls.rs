@@ -65,6 +65,7 @@ fn bad_settings_are_usage_errors() {
         ("recur t x --name n --cron @daily --zone Madrid", "unknown time zone \"Madrid\""),
         ("recur t x --name n --every 1h --zone UTC", "--zone"),
         ("recur t x --name n --every 1ms", "invalid period"),
+        ("recur t x --name n --every 1h --header flota-tick=1", "use another name"),
     ] {
         let said = Fleet(Vec::new()).run(&format!("{line} --broker=127.0.0.1:1"));
         assert!(said.code() == 2 && said.err.contains(text), "{line}: {said:?}");
@@ -215,6 +216,17 @@ fn a_scheduler_says_why_it_skips_a_tick() {
     scheduler.signal("TERM");
     let log = scheduler.ended().err;
     assert!(log.contains("skips the tick") && log.contains("in group g"), "{log}");
+}
+
+#[test]
+fn ticks_carry_a_key_headers_and_an_expiry() {
+    require_redis!();
+    let fleet = Fleet::new(1);
+    let _scheduler = fleet.start("recur t x --name n --every 200ms --key k --header a=1 --header 'b: 2' --expires 1h");
+    let tick = fleet.run("consume t -g g --max 1 --json").succeeded().json().remove(0);
+    assert_eq!([&tick["key"], &tick["headers"]["a"], &tick["headers"]["b"]], ["k", "1", "2"]);
+    let newest = || fleet.0[0].ask(&["XREVRANGE", "stream:topic:t:p:0", "+", "-", "COUNT", "1"]);
+    assert!(eventually(newest, |fields| !fields.is_empty()).contains(&"expires".into()));
 }
 
 #[test]

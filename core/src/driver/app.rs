@@ -27,6 +27,7 @@ pub mod listed {
     pub use crate::driver::{Cancellation, InvalidSetting, JobStatus, Limit, Pool, Recurring, Schedule, TrackedState};
     #[cfg(feature = "lists")]
     pub use crate::driver::{List, Mail, Mails};
+    pub use crate::driver::{RecurringRun, Stopping, WorkerTask};
     pub use crate::id::BrokerId;
     pub use crate::op::{Order, Policy, Retention, Retry, Settled, Start, Stored, Verdict};
     pub use crate::options::{Options, Propagator};

@@ -39,7 +39,7 @@ use rate::{Pacer, update_prefetch};
 pub use batch::{Batch, Batches};
 pub use rate::InvalidRate;
 pub use spawned::Spawned;
-pub use stop::Stopper;
+pub use stop::{Stopper, Stopping};
 
 /// The most handler polls before the runner yields, so that it cannot starve the driver or other tasks.
 const POLL_BUDGET: usize = 128;

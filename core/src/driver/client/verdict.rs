@@ -111,7 +111,7 @@ pub(crate) fn failed<E: Display + 'static>(error: &E) -> Verdict {
 }
 
 /// The error and its causes, outermost first, separated by `: `.
-fn describe<E: Display + 'static>(error: &E) -> String {
+pub(in crate::driver) fn describe<E: Display + 'static>(error: &E) -> String {
     // The alternate form of `anyhow` and `eyre` errors includes their causes.
     let mut text = format!("{error:#}");
     for cause in chain(error).skip(1).map(ToString::to_string) {

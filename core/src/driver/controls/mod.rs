@@ -37,7 +37,7 @@ pub(in crate::driver) use pair::DISCOVERY;
 pub(crate) use pair::Pair;
 pub use pool::Pool;
 pub(in crate::driver) use presence::Registration;
-pub use recur::Recurring;
+pub use recur::{Recurring, RecurringRun};
 pub use schedule::Schedule;
 pub(crate) use script::Fault;
 pub(in crate::driver) use script::{EXPIRING, Lua, ScriptCall, word};

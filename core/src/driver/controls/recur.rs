@@ -12,9 +12,9 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
-use core::future::{pending, poll_fn};
+use core::future::{pending, poll_fn, ready};
 use core::pin::{Pin, pin};
-use core::task::Poll;
+use core::task::{Context, Poll};
 use core::time::Duration;
 use std::time::SystemTime;
 
@@ -25,9 +25,10 @@ use super::schedule::time_of;
 use super::script::{Fault, Lua, numbers, word};
 use super::{InvalidSetting, Schedule};
 use crate::diagnostic::Diagnostic;
+use crate::driver::client::verdict::describe;
 use crate::driver::client::{BrokerInfo, Client, Error, Stopped};
 use crate::driver::message::{self, Completion};
-use crate::driver::{Topic, admin};
+use crate::driver::{Stopper, Stopping, Topic, admin};
 use crate::key;
 use crate::name::{MessageId, is_name};
 use crate::topic::{BadName, Message};
@@ -44,6 +45,10 @@ const HEARTBEAT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(200);
 /// How long a new scheduler leaves overdue ticks to a running one, which would send all of them.
 const CATCH_UP_DELAY: Duration = Duration::from_millis(500);
+/// How long the application may take to build a message. One that hangs would keep the claim from every other scheduler.
+const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest pause after it has failed to. The claim expires sooner, so that another scheduler can try.
+const BUILD_PAUSE: Duration = Duration::from_secs(15);
 /// The shortest time between two warnings about failures.
 const WARNING_PAUSE_MS: u64 = 60_000;
 
@@ -68,7 +73,7 @@ const WARNING_PAUSE_MS: u64 = 60_000;
 /// 10 s late. A schedule that has no record on any broker starts from the present, and so does one whose expression, zone or
 /// period has changed. Records expire 30 days after the last scheduler stops.
 #[derive(Clone, Debug)]
-#[must_use = "a recurring job sends nothing until you await `run` or `run_until`"]
+#[must_use = "a recurring job sends nothing until you await `run`, `run_until` or `runner`"]
 pub struct Recurring {
     topic: Topic,
     name: String,
@@ -118,7 +123,7 @@ impl Recurring {
     }
 
     /// Sends `message(tick)` at every tick, until the client is closed. Prefer [`run_until`](Self::run_until), because dropping
-    /// this future during a tick can delay or repeat that tick.
+    /// this future during a tick can delay or repeat that tick. To spawn the job, use [`runner`](Self::runner).
     ///
     /// The message gets the header `flota-tick` with the tick's time, such as `2027-03-01T02:00:00Z`, and the id of
     /// [`unique("NAME@TICK")`](Message::unique). A send that fails is reported as `recur_failed` and repeated.
@@ -140,19 +145,57 @@ impl Recurring {
         signal: impl Future,
         mut message: impl FnMut(SystemTime) -> M,
     ) -> Result<(), Error> {
+        self.drive(signal, move |tick| ready(Ok(message(tick).into()))).await
+    }
+
+    /// Like [`run`](Self::run), but `message` can await and fail, and the returned future can be spawned or given to a
+    /// [`Worker`](crate::driver::Worker).
+    ///
+    /// If `message` fails or takes more than 30 s, that is reported as `recur_failed`. It is called again for the same tick, after
+    /// pauses that grow to 15 s, until the tick is skipped as [missed](Self::catch_up). Later ticks wait meanwhile, so leave
+    /// the job's work to its handler.
+    ///
+    /// ```
+    /// # use flota_core::driver::Recurring;
+    /// # mod tokio { pub fn spawn<F: Future + Send + 'static>(_: F) {} }
+    /// # async fn open_accounts() -> std::io::Result<String> { Ok(String::new()) }
+    /// # fn example(nightly: Recurring) {
+    /// tokio::spawn(nightly.runner(async |_tick| open_accounts().await));
+    /// # }
+    /// ```
+    pub fn runner<'a, F, M, E>(&self, mut message: impl FnMut(SystemTime) -> F + Send + 'a) -> RecurringRun<'a>
+    where
+        F: Future<Output = Result<M, E>> + Send + 'a,
+        M: Into<Message>,
+        E: fmt::Display + 'static,
+    {
+        let (job, (stopper, stopping)) = (self.clone(), Stopping::pair());
+        let build = move |tick| {
+            let built = message(tick);
+            async { built.await.map(Into::into).map_err(|error| describe(&error)) }
+        };
+        RecurringRun { run: Box::pin(async move { job.drive(stopping, build).await }), stopper }
+    }
+
+    async fn drive<F>(&self, signal: impl Future, mut build: impl FnMut(SystemTime) -> F) -> Result<(), Error>
+    where
+        F: Future<Output = Result<Message, String>>,
+    {
         self.topic.spec()?;
         let mut signal = pin!(signal);
         let Some(scheduler) = unless(signal.as_mut(), Scheduler::start(self)).await else { return Ok(()) };
         let mut scheduler = scheduler?;
         loop {
             let Some(tick) = unless(signal.as_mut(), scheduler.next_due()).await else { return Ok(()) };
-            let tick = tick?;
-            let is_sent = scheduler.claim(tick).await? && {
-                let message = message(time_of(tick)).into();
-                scheduler.send(tick, message).await?
-            };
-            let is_finished = is_sent || scheduler.ticks.last() >= tick;
-            if !is_finished && unless(signal.as_mut(), scheduler.client().sleep(POLL)).await.is_none() {
+            let (tick, mut pause) = (tick?, POLL);
+            if scheduler.claim(tick).await? {
+                match scheduler.build(tick, build(time_of(tick))).await? {
+                    Some(message) => scheduler.send(tick, message).await?,
+                    None => pause = scheduler.build_pause,
+                }
+            }
+            if scheduler.ticks.last() < tick && unless(signal.as_mut(), scheduler.client().sleep(pause)).await.is_none()
+            {
                 return Ok(());
             }
         }
@@ -179,6 +222,39 @@ impl Recurring {
     }
 }
 
+/// A future that sends the ticks of a recurring job until it is stopped. Created by [`Recurring::runner`].
+///
+/// # Errors
+///
+/// As for [`Recurring::run`].
+#[must_use = "a runner does nothing unless you await or spawn it"]
+pub struct RecurringRun<'a> {
+    run: Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>,
+    stopper: Stopper,
+}
+
+impl RecurringRun<'_> {
+    /// Returns a handle that stops this runner, once it has finished a tick that it is sending.
+    #[must_use]
+    pub fn stopper(&self) -> Stopper {
+        self.stopper.clone()
+    }
+}
+
+impl Future for RecurringRun<'_> {
+    type Output = Result<(), Error>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.run.as_mut().poll(cx)
+    }
+}
+
+impl fmt::Debug for RecurringRun<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RecurringRun").finish_non_exhaustive()
+    }
+}
+
 /// The output of `work`, or `None` if `signal` completes first.
 async fn unless<T>(mut signal: Pin<&mut impl Future>, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
@@ -193,6 +269,8 @@ struct Scheduler<'a> {
     member: String,
     id: u64,
     ticks: Ticks<'a>,
+    /// The pause after the application has failed to build a message.
+    build_pause: Duration,
     next_warning: u64,
 }
 
@@ -202,7 +280,7 @@ impl<'a> Scheduler<'a> {
         let now = wall(job.topic.client()).await?;
         job.report_start(now);
         let ticks = Ticks::new(&job.schedule, job.catch_up, now);
-        let mut scheduler = Self { job, member, id: 0, ticks, next_warning: 0 };
+        let mut scheduler = Self { job, member, id: 0, ticks, build_pause: POLL, next_warning: 0 };
         // The pair may have changed while no scheduler ran.
         let (records, broker_ms) = loop {
             match admin::read_schedule(scheduler.client(), &key::schedule(&scheduler.member)).await {
@@ -324,8 +402,27 @@ impl<'a> Scheduler<'a> {
         self.finish(tick).await.map(|()| false)
     }
 
-    /// Sends the message of a claimed tick and records it. Returns `false` if the send should be repeated.
-    async fn send(&mut self, tick: u64, message: Message) -> Result<bool, Error> {
+    /// Awaits the application's message for a claimed tick. Returns `None` after it has reported a failure.
+    async fn build(
+        &mut self,
+        tick: u64,
+        message: impl Future<Output = Result<Message, String>>,
+    ) -> Result<Option<Message>, Stopped> {
+        let (mut message, mut timeout) = (pin!(message), pin!(self.client().sleep(BUILD_TIMEOUT)));
+        let in_time = poll_fn(|cx| match message.as_mut().poll(cx) {
+            Poll::Pending => timeout.as_mut().poll(cx).map(|_| Err(format!("timeout after {BUILD_TIMEOUT:?}"))),
+            built @ Poll::Ready(_) => built,
+        });
+        let built = self.keeping_claim(tick, in_time).await?;
+        self.build_pause = if built.is_ok() { POLL } else { BUILD_PAUSE.min(self.build_pause * 2) };
+        if let Err(why) = &built {
+            self.warn(&format!("building the message for {} failed: {why}", text(tick))).await?;
+        }
+        Ok(built.ok())
+    }
+
+    /// Sends the message of a claimed tick and records it. If the send should be repeated, the tick stays due.
+    async fn send(&mut self, tick: u64, message: Message) -> Result<(), Error> {
         let job = self.job;
         self.ticks.begin(tick);
         if !job.may_overlap {
@@ -334,8 +431,8 @@ impl<'a> Scheduler<'a> {
         }
         let message = message.id(job.message_id(tick)).header("flota-tick", text(tick));
         match self.keeping_claim(tick, job.topic.send(message)).await? {
-            Ok(_) => Ok(self.finish(tick).await.map(|()| true)?),
-            Err(error @ Error::Op(_)) => Ok(self.warn(&error).await.map(|()| false)?),
+            Ok(_) => Ok(self.finish(tick).await?),
+            Err(error @ Error::Op(_)) => Ok(self.warn(&error).await?),
             Err(error) => Err(error),
         }
     }

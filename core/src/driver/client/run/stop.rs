@@ -1,6 +1,7 @@
 //! Stopping a runner from another task.
 
-use core::task::{Context, Waker};
+use core::pin::Pin;
+use core::task::{Context, Poll, Waker};
 
 use crate::driver::inbox::{refresh, wake};
 use crate::sync::{Arc, Mutex};
@@ -42,5 +43,25 @@ impl Stopper {
         drop(state);
         drop(replaced);
         false
+    }
+}
+
+/// A future that completes when a [`Worker`](crate::driver::Worker) asks one of your tasks to stop.
+#[derive(Debug)]
+#[must_use = "the worker waits for the task, so the task must end after this future completes"]
+pub struct Stopping(Stopper);
+
+impl Stopping {
+    pub(in crate::driver) fn pair() -> (Stopper, Self) {
+        let stopper = Stopper::new();
+        (stopper.clone(), Self(stopper))
+    }
+}
+
+impl Future for Stopping {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        if self.0.poll_stopped(cx) { Poll::Ready(()) } else { Poll::Pending }
     }
 }

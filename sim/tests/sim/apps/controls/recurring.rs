@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
-use flota_core::driver::app::{Client, HandlerResult, Job, Message, Recurring, Schedule};
+use flota_core::driver::app::{Client, HandlerResult, Job, Message, Recurring, Schedule, Stopping, Worker};
 use flota_sim::apps::{Apps, Env, check};
 use tokio::time::sleep;
 
@@ -134,6 +134,68 @@ fn ticks_are_skipped_while_the_last_sent_one_runs_even_across_a_restart() {
         })
     };
     check(0..3, apps).unwrap();
+}
+
+#[test]
+fn a_spawned_schedule_repeats_a_closure_that_fails_or_hangs() {
+    let apps = Apps::new(1).brokers(2).test(async |client, env| {
+        let (mut calls, mut diagnostics, base) = (0, client.diagnostics(), next_minute(&env));
+        let runner = every(&client, 60).runner(move |tick| {
+            calls += 1;
+            async move {
+                sleep(if calls == 2 { 3_600 * SECOND } else { SECOND }).await;
+                let second = tick.duration_since(UNIX_EPOCH)?.as_secs() - base;
+                if calls == 1 { Err("no database".into()) } else { HandlerResult::Ok(second.to_string()) }
+            }
+        });
+        let (stopper, task) = (runner.stopper(), tokio::spawn(runner));
+        while !diagnostics.next().await.unwrap().message().ends_with("no database") {}
+        sleep(70 * SECOND).await;
+        stopper.stop();
+        task.await??;
+        assert_eq!(ticks(&env), [0, 60]);
+        Ok(())
+    });
+    apps.run().unwrap();
+}
+
+#[test]
+fn a_scheduler_whose_closure_keeps_failing_leaves_the_tick_to_another() {
+    let apps = Apps::new(1).brokers(2).test(async |client, env| {
+        tokio::spawn(every(&client, 60).runner(async |_| Err::<String, _>("no database")));
+        run_between(every(&client, 60), &env, next_minute(&env), [2, 30]).await;
+        assert_eq!(ticks(&env), [0]);
+        Ok(())
+    });
+    apps.run().unwrap();
+}
+
+#[test]
+fn a_failed_task_stops_the_schedules_and_tasks_of_its_worker() {
+    let apps = Apps::new(1).test(async |client, env| {
+        let mut has_cleaned_up = false;
+        let worker = Worker::with_error_type()
+            .with(client.topic("ticks").group("g").run(async |_| ()))
+            .with(every(&client, 1))
+            .with(async |_| Ok(()))
+            .with(async |stop: Stopping| {
+                stop.await;
+                sleep(SECOND).await;
+                has_cleaned_up = true;
+                Ok(())
+            })
+            .with(async |_| {
+                sleep(10 * SECOND).await;
+                Err("no database".into())
+            });
+        let ended: HandlerResult = worker.run_until(std::future::pending::<()>()).await;
+        assert_eq!(ended.unwrap_err().to_string(), "no database");
+        assert!(has_cleaned_up && env.sent("ticks").len() >= 9);
+        // These spellings compiled before a worker had an error type.
+        let released = Worker::default().with::<_, _>(client.topic("ticks").group("g").run(async |_| ()));
+        Ok(tokio::spawn(released.run_until(sleep(SECOND))).await??)
+    });
+    apps.run().unwrap();
 }
 
 #[test]

@@ -2,14 +2,20 @@
 //!
 //! The names are relative to the client's [namespace](crate::options::Options::namespace), if it has one.
 
+#[cfg(feature = "std")]
+mod admin;
 mod adopted;
+mod families;
 
 use alloc::format;
 use alloc::sync::Arc;
 use core::fmt;
 
+#[cfg(feature = "std")]
+pub(crate) use self::admin::*;
 pub(crate) use self::adopted::{MAX_KEY_BYTES, OWN_PARTS, behind_marker, is_adopted};
 pub use self::adopted::{adopted_stream, adopted_topic};
+use self::families::{FAMILIES, Owner};
 use crate::name::MessageId;
 
 /// The name of a Redis key. It is cheap to clone, so frequently used keys are built once per topic.
@@ -54,6 +60,15 @@ pub const DRAINING: &str = "streaming:mq:draining";
 pub(crate) const ROSTER: &str = "streaming:mq:roster";
 /// How long the roster's record of a drain explains why a broker has stopped. Its announcer renews the record.
 pub(crate) const DRAINED_MS: u64 = 3_600_000;
+
+/// The prefix of the list keys that Flota keeps out of sight of other clients. `@imqueue/core` before version 3 requeues the
+/// in-flight messages whose deadline has not passed, and leaves the expired ones.
+pub(crate) const APART: &str = "streaming:mq:list:";
+
+/// The hash in which Flota's consumers of the list queue `PREFIX:NAME` record their heartbeats.
+pub(crate) fn list_registry(queue: &str) -> Key {
+    format!("{APART}{queue}:consumers").into()
+}
 
 /// Whether `name` is the name of a topic, or that of an adopted stream.
 pub(crate) fn is_topic(name: &str) -> bool {
@@ -280,17 +295,9 @@ pub fn topic_pattern(topic: &str) -> alloc::string::String {
 /// or schedules.
 #[must_use]
 pub fn is_of_topic(key: &str, topic: &str) -> bool {
-    const KINDS: [&str; 8] = [
-        "stream:topic:",
-        "streaming:mq:topic:",
-        "streaming:mq:lease:",
-        "streaming:mq:once:",
-        "streaming:mq:retry:",
-        "streaming:mq:delay:",
-        "streaming:mq:job:",
-        "streaming:mq:recur:",
-    ];
-    let rest = KINDS.iter().find_map(|kind| key.strip_prefix(kind)).and_then(|rest| rest.strip_prefix(topic));
+    // Only the start of a pattern counts, so that the keys of newer releases and of other clients are included.
+    let mut owned = FAMILIES.iter().filter(|(_, owner, _)| matches!(owner, Owner::Topic | Owner::Group));
+    let rest = owned.find_map(|(pattern, ..)| key.strip_prefix(pattern.split_once('T')?.0)?.strip_prefix(topic));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
 }
 

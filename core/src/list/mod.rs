@@ -12,17 +12,14 @@ use core::time::Duration;
 use bytes::Bytes;
 
 pub use crate::command::list::OnList;
-use crate::key::Key;
+pub(crate) use crate::key::APART;
+use crate::key::{self, Key};
 use crate::name::MessageId;
 use crate::send::Policy;
 use crate::topic::When;
 
 /// The default key prefix of list queues, the same as in `@imqueue/core`.
 pub const PREFIX: &str = "imq";
-
-/// The prefix of keys that Flota keeps out of sight of other clients. `@imqueue/core` before version 3 requeues the
-/// in-flight messages whose deadline has not passed, and leaves the expired ones.
-pub(crate) const APART: &str = "streaming:mq:list:";
 
 /// The `SCAN` pages of 1,000 keys that a routine search for a queue's leases may read. Each takes the server about 1 ms.
 pub(crate) const PAGES_PER_TURN: u32 = 20;
@@ -95,7 +92,7 @@ impl ListSpec {
 
     /// The registry: the hash in which Flota's consumers of this queue record their heartbeats.
     pub(crate) fn registry(&self) -> Key {
-        format!("{}{}:consumers", APART, self.queue.as_str()).into()
+        key::list_registry(self.queue.as_str())
     }
 
     /// A `SCAN` pattern for the lease keys of all clients. It also matches queues whose key ends like this one's.

@@ -38,6 +38,8 @@ mod idle_queues;
 mod imqueue;
 mod job_runs;
 #[cfg(feature = "lists")]
+mod key_families;
+#[cfg(feature = "lists")]
 mod keyspace;
 mod leaks;
 #[cfg(target_os = "linux")]

@@ -204,24 +204,19 @@ impl Admin {
             let streams: Vec<Key> = partitions.iter().map(|partition| key::partition(topic, *partition)).collect();
             broker.register(topic, &streams, registry.args_of(topic, group, None)).await?;
             let mut retries = 0u64;
-            let mut keys = alloc::vec![
-                key::retry_index(topic, group),
-                key::lease(topic, group),
-                key::lease_members(topic, group),
-                key::lease_rank(topic, group),
-                key::owners(topic, group),
-                key::turn(topic, group),
-                key::wake_ups(topic, group),
-            ];
             for partition in &partitions {
                 let (bucket, stream) =
                     (key::retry_bucket(topic, *partition, group), key::retry_stream(topic, *partition, group));
                 let waiting = broker.read(words(["ZCARD", bucket.items.as_str()]), parse::number).await?;
                 retries = retries.saturating_add(waiting).saturating_add(broker.length(&stream).await?);
-                keys.extend([bucket.items, bucket.bodies, stream]);
             }
-            broker.unlink(keys.iter().map(Key::as_str)).await?;
-            broker.forget_handled(topic, group).await?;
+            let owned = key::of_group(topic, group, partitions.iter().copied());
+            let (patterns, keys): (Vec<_>, Vec<_>) =
+                owned.iter().map(String::as_str).partition(|key| key.contains('*'));
+            broker.unlink(keys).await?;
+            for pattern in patterns {
+                broker.delete_keys(pattern, |_| true).await?;
+            }
             Ok(GroupChange { address: broker.info.address, partitions: partitions.len(), pending, retries })
         };
         scope.each(delete).await

@@ -53,7 +53,7 @@ pub(super) struct Probe {
 impl Inventory {
     pub(super) async fn take(broker: &Broker, prefixes: &[String], now_ms: u64) -> Result<Self, Error> {
         let (mut sets, scans) = broker.scan("*", "zset").await?;
-        let streams = broker.keys("stream:topic:*", "stream").await?;
+        let streams = broker.keys(key::TOPIC_STREAMS, "stream").await?;
         // This names the key that would make the next step fail.
         broker.forbidden_streams(&streams).await?;
         let mut topics = topics(broker, &streams, &sets).await?;

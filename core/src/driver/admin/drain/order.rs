@@ -5,7 +5,6 @@
 //! and their first entries are deleted.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::slice::from_ref;
@@ -20,7 +19,7 @@ use super::{Broker, Drain};
 use crate::config::Endpoint;
 use crate::driver::admin::{PAGE, lua, parse, word, words};
 use crate::driver::client::Error;
-use crate::key::Key;
+use crate::key::{self, Key};
 use crate::mutant::Mutant;
 use crate::reply::StreamId;
 
@@ -119,7 +118,7 @@ impl Stream<'_> {
 
     /// Takes the lock for `lifetime_ms`, or releases it for 0. Waits while another drain holds it.
     async fn lock(&self, lifetime_ms: u64) -> Result<(), Error> {
-        let key = format!("streaming:mq:reordering:{}", self.key.as_str()).into();
+        let key = key::reordering(self.key);
         let lock = lua(include_str!("../scripts/reorder_lock.lua"), &[key], [word(self.holder), word(lifetime_ms)]);
         while self.target.read(lock.clone(), parse::number).await? == 0 && lifetime_ms > 0 {
             self.target.admin.wait(LOCK_PAUSE, |_| false).await?;

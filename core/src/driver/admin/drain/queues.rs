@@ -14,14 +14,9 @@ use crate::driver::admin::PAGE;
 use crate::driver::admin::queues::Lies;
 use crate::driver::admin::scope::refusal;
 use crate::driver::client::Error;
-use crate::key::Key;
+use crate::key::{self, Key};
 use crate::list::{Holds, ListSpec, PREFIX, parse_list};
 use crate::reply::ErrorClass;
-
-/// The start of the keys that only Flota's list consumers write.
-const PRIVATE: &str = "streaming:mq:list:";
-/// Lists of requests and replies, which expire by themselves.
-const CALLS: [&str; 3] = ["req:", "chan:", "streaming:mq:"];
 
 /// The list queues of a broker.
 #[derive(Default)]
@@ -52,7 +47,7 @@ struct Candidate<'a> {
 
 impl<'a> Candidate<'a> {
     fn of_list(key: &'a str) -> Option<Self> {
-        let public = key.strip_prefix(PRIVATE).unwrap_or(key);
+        let public = key.strip_prefix(key::APART).unwrap_or(key);
         let (prefix, _) = public.split_once(':')?;
         let (name, holds) = parse_list(key, prefix)?;
         Some(Self { key, queue: public.get(..prefix.len() + 1 + name.len())?, holds: Some(holds) })
@@ -63,7 +58,7 @@ impl<'a> Candidate<'a> {
     }
 
     fn has_known_prefix(&self, prefixes: &[String]) -> bool {
-        self.key.starts_with(PRIVATE) || prefixes.iter().any(|prefix| name_under(prefix, self.queue).is_some())
+        self.key.starts_with(key::APART) || prefixes.iter().any(|prefix| name_under(prefix, self.queue).is_some())
     }
 }
 
@@ -75,7 +70,7 @@ impl Queues {
         prefixes: &[String],
     ) -> Result<Self, Error> {
         let mut queues = Self::default();
-        let is_eligible = |key: &&String| key.starts_with(PRIVATE) || !CALLS.iter().any(|start| key.starts_with(start));
+        let is_eligible = |key: &&String| key::may_be_of_queue(key);
         let mut candidates: Vec<_> = sets.iter().filter(is_eligible).filter_map(|key| Candidate::of_set(key)).collect();
         for key in lists.iter().filter(is_eligible) {
             match Candidate::of_list(key) {

@@ -13,17 +13,15 @@ use super::Broker;
 use super::targets::Targets;
 use crate::driver::admin::{lua, parse, word, words};
 use crate::driver::client::Error;
-use crate::key::Key;
+use crate::key::{self, Key};
 use crate::name::MessageId;
 use crate::reply::Reply;
-
-const PATTERN: &str = "streaming:mq:once:*";
 
 pub(super) async fn copy_records(source: &Broker, targets: &Targets) -> Result<(), Error> {
     let mut cursor = String::from("0");
     // The cursor visits every key once.
     loop {
-        let scan = words(["SCAN", &cursor, "MATCH", PATTERN, "COUNT", "1000", "TYPE", "string"]);
+        let scan = words(["SCAN", &cursor, "MATCH", key::HANDLED, "COUNT", "1000", "TYPE", "string"]);
         let keys;
         (cursor, keys) = source.read(scan, parse::scan).await?;
         if !keys.is_empty() {

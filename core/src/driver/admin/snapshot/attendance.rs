@@ -12,7 +12,7 @@ use crate::driver::admin::pipeline::try_all;
 use crate::driver::admin::scope::unless_refused;
 use crate::driver::admin::{ConsumerStatus, parse, words};
 use crate::driver::client::Error;
-use crate::key;
+use crate::key::{self, Key};
 use crate::name::parse_reader_name;
 use crate::reply::Reply;
 
@@ -47,7 +47,7 @@ impl Reader {
         }
         unattended.sort();
         unattended.dedup();
-        let record = |(at, group): &(usize, String)| format!("{}:left", key::lease(&shards[*at].name, group).as_str());
+        let record = |(at, group): &(usize, String)| key::stop_record(&key::lease(&shards[*at].name, group));
         let reads = unattended.iter().map(|group| self.stopped_ms(record(group))).collect();
         for ((at, group), stopped_ms) in unattended.iter().zip(try_all(reads, IN_FLIGHT).await?) {
             stopped_ms.into_iter().for_each(|ms| shards[*at].attend(group, ms));
@@ -57,10 +57,10 @@ impl Reader {
 
     /// The time since a consumer of the list queue `PREFIX:NAME` last showed that it runs.
     pub(super) async fn queue_attended_ms(&self, queue: &str) -> Result<Option<u64>, Error> {
-        let registry = format!("streaming:mq:list:{queue}:consumers");
+        let registry = key::list_registry(queue);
         let deadline = |(_, entry): (&str, &str)| entry.split_once(' ')?.0.parse::<u64>().ok();
         let latest = |reply: &Reply| Some(parse::pairs(reply)?.into_iter().filter_map(deadline).max());
-        let latest = unless_refused(self.broker().read(words(["HGETALL", &registry]), latest).await)?.flatten();
+        let latest = unless_refused(self.broker().read(words(["HGETALL", registry.as_str()]), latest).await)?.flatten();
         if latest.is_some_and(|deadline| deadline > self.now_ms()) {
             return Ok(Some(0));
         }
@@ -68,13 +68,13 @@ impl Reader {
         // `@imqueue` clients have no heartbeat, but read without a pause while messages wait.
         let (connections, reader) = (self.connections().await?, format!("{queue}:reader:"));
         let readers = connections.range(reader.clone()..).take_while(|(name, _)| name.starts_with(&reader));
-        let stopped = self.stopped_ms(format!("{registry}:left")).await?;
+        let stopped = self.stopped_ms(key::stop_record(&registry)).await?;
         Ok(readers.map(|(_, (idle_ms, _))| *idle_ms).chain(heartbeat).chain(stopped).min())
     }
 
     /// The age of a record that a consumer has stopped.
-    async fn stopped_ms(&self, record: String) -> Result<Option<u64>, Error> {
-        let left = self.broker().read(words(["PTTL", &record]), |reply| Some(parse::number(reply))).await;
+    async fn stopped_ms(&self, record: Key) -> Result<Option<u64>, Error> {
+        let left = self.broker().read(words(["PTTL", record.as_str()]), |reply| Some(parse::number(reply))).await;
         Ok(unless_refused(left)?.flatten().map(|left_ms| STOP_RECORD_MS.saturating_sub(left_ms)))
     }
 }

@@ -59,7 +59,7 @@ impl TopicKeys {
 
     /// Finds all topics.
     pub(super) async fn scan(broker: &Broker) -> Result<BTreeMap<String, Self>, Error> {
-        Self::among(broker, &broker.keys("stream:topic:*", "stream").await?).await
+        Self::among(broker, &broker.keys(key::TOPIC_STREAMS, "stream").await?).await
     }
 
     /// The topics of `streams`, and those that have only scheduled messages.

@@ -199,6 +199,23 @@ fn a_failed_task_stops_the_schedules_and_tasks_of_its_worker() {
 }
 
 #[test]
+fn ticks_are_skipped_while_the_last_sent_one_waits_even_without_tracking() {
+    let apps = Apps::new(1).brokers(3).test(async |client, env| {
+        let group = client.topic("ticks").group("g");
+        group.subscribe().await?.close(SECOND).await?;
+        let base = next_minute(&env);
+        let run = |times| run_between(every(&client, 5).no_overlap(), &env, base, times);
+        run([2, 21]).await;
+        assert_eq!(ticks(&env), [5]);
+        tokio::spawn(group.run(async |_| ()));
+        run([23, 32]).await;
+        assert_eq!(ticks(&env), [5, 25, 30]);
+        Ok(())
+    });
+    apps.run().unwrap();
+}
+
+#[test]
 fn the_last_message_of_each_burst_is_delivered_while_the_fleet_changes() {
     let debounced = |seed| {
         let bodies = Shared::<Vec<String>>::new();

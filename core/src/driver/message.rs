@@ -523,6 +523,7 @@ impl<T: Skipped> Drop for Watcher<T> {
 #[derive(Debug)]
 pub(crate) struct FleetView {
     state: Mutex<FleetState>,
+    pub(super) stores: Mutex<super::stores::Stores>,
 }
 
 #[derive(Debug)]
@@ -537,7 +538,7 @@ struct FleetState {
 impl FleetView {
     pub(super) fn new() -> Self {
         let state = FleetState { brokers: Arc::new(Vec::new()), waiting: BTreeMap::new(), last: 0, ended: false };
-        Self { state: Mutex::new(state) }
+        Self { state: Mutex::new(state), stores: Mutex::new(Default::default()) }
     }
 
     /// The current snapshot. Snapshots are replaced, never modified.

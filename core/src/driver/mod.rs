@@ -28,6 +28,7 @@ mod ready;
 pub mod resp;
 mod secret_file;
 pub mod sockets;
+mod stores;
 mod task;
 mod telemetry;
 pub(crate) mod testing;

@@ -5,6 +5,7 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::{BrokerView, Engine};
+use crate::config::Endpoint;
 use crate::id::{BrokerId, DeliveryId, SubId};
 use crate::name::fnv1a;
 use crate::op::{Stale, Verdict};
@@ -31,6 +32,16 @@ impl Engine {
     pub(crate) fn store_hash(&self, broker: &BrokerView<'_>) -> u64 {
         let store = self.brokers.placement.store_id(broker.id).filter(|store| !store.is_empty());
         store.map_or_else(|| fnv1a(broker.address.to_string().as_bytes()), |store| fnv1a(store.as_bytes()))
+    }
+
+    /// The store id and the address of each ready broker.
+    pub(crate) fn ready_stores(&self) -> impl Iterator<Item = (&str, Endpoint)> {
+        let ready = self.fleet().filter(|broker| broker.ready);
+        ready.filter_map(|broker| Some((self.brokers.placement.store_id(broker.id)?, broker.address.clone())))
+    }
+
+    pub(crate) fn last_input(&self) -> Mono {
+        self.now.mono
     }
 
     /// Whether a message had been on its broker for a while when it was fetched, which suggests a backlog.

@@ -18,11 +18,16 @@ use super::{Admin, Broker, KeySpace, lua, word, words};
 use crate::config::Endpoint;
 use crate::driver::client::{BrokerInfo, Error};
 use crate::key::ROSTER;
+use crate::sync::Arc;
 
 /// How late an announcement may be.
 const MARGIN: Duration = Duration::from_millis(200);
 /// Listeners treat a longer announced interval as this one.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
+/// How long the lookups of jobs reuse the roster.
+const REUSE: Duration = Duration::from_secs(1);
+/// How long a missing member that was last counted as empty may still hold jobs. A count can be ten minutes old.
+const UNCOUNTED_MS: u64 = 900_000;
 
 impl Admin {
     /// Returns the brokers that belong to the fleet, whether or not they are available, sorted by address.
@@ -137,6 +142,29 @@ impl Admin {
             (is_drained || known.state == RosterState::Drained).then_some(entry).into_iter().collect()
         })
         .await
+    }
+
+    /// The discovered brokers that have gone without a drain, and may return with jobs.
+    pub(super) async fn vanished(&self) -> Result<Vec<Endpoint>, Error> {
+        let shared = self.client.admin_shared();
+        if shared.options.config().discovery.is_none() {
+            return Ok(Vec::new());
+        }
+        let (now, stores) = (self.client.now().await?, self.client.view().stores.lock().clone());
+        let recent = shared.roster.lock().clone().filter(|(at, _)| now.mono < *at + REUSE);
+        let (at, roster) = match recent {
+            Some(recent) => recent,
+            None => (now.mono, Arc::new(self.read_roster().await)),
+        };
+        *shared.roster.lock() = Some((at, Arc::clone(&roster)));
+        let now_ms = now.wall.0.unsigned_abs();
+        let may_hold_jobs =
+            |it: &&RosterEntry| it.unprocessed > 0 || now_ms.saturating_sub(it.counted_ms) < UNCOUNTED_MS;
+        let listed = roster.entries().filter(may_hold_jobs).map(|it| (it.store_id.as_str(), &it.address));
+        let gone = stores.lost(now.mono).chain(listed).filter(|(store, address)| {
+            !stores.reaches(store, address) && roster.get(store).is_none_or(|it| !it.state.has_departed())
+        });
+        Ok(gone.map(|(_, address)| address.clone()).collect())
     }
 
     async fn read_roster(&self) -> Roster {

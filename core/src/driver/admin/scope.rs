@@ -11,6 +11,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use core::task::Poll;
 use core::time::Duration;
 
+use super::roster::Roster;
 use super::{Admin, Broker};
 use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
@@ -25,6 +26,7 @@ use crate::options::Options;
 use crate::reply::ErrorClass;
 use crate::send::NotSent;
 use crate::sync::{Arc, Mutex};
+use crate::time::Mono;
 
 /// Settings and state common to all admin handles of a client.
 #[derive(Debug)]
@@ -39,6 +41,8 @@ pub(in crate::driver) struct Shared {
     /// The client's options, for the doctor's connections to replicas.
     pub(super) options: Options,
     pub(super) has_awaited_roster: AtomicBool,
+    /// The roster, and when the lookup of a job has read it.
+    pub(super) roster: Mutex<Option<(Mono, Arc<Roster>)>>,
     /// Brokers whose current outage has been reported, so that polling does not repeat the warning.
     reported: Mutex<BTreeSet<BrokerId>>,
     /// The markers of the adopted streams whose refusal has been reported.
@@ -63,6 +67,7 @@ impl Shared {
             mutant,
             options,
             has_awaited_roster,
+            roster: Mutex::new(None),
             reported,
             forbidden_streams,
         }
@@ -224,6 +229,15 @@ impl Scope {
         admin
             .client
             .report(diagnostic.with_broker(address.clone()).with_remedy("repeat the call when the broker is back"));
+    }
+
+    /// Records that the call does not cover the brokers that discovery has already forgotten.
+    pub(super) async fn miss_vanished(&mut self) -> Result<(), Error> {
+        for address in self.admin.vanished().await? {
+            self.admin.coverage.lock().add_unavailable(&address, "it is no longer announced");
+            self.missed.get_or_insert(address);
+        }
+        Ok(())
     }
 
     /// Fails if a broker was missed. For changes that services do not propagate to a returning broker.

@@ -174,6 +174,7 @@ impl Admin {
 
 impl Scope {
     async fn latest(&mut self, job: Subject<'_>) -> Result<(Latest, Evidence), Error> {
+        self.miss_vanished().await?;
         let mut evidence = self.search(job, Retries::None).await?;
         self.read_marks(job, &mut evidence).await?;
         let state = evidence.latest(job.group).status.state;

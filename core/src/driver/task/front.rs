@@ -429,6 +429,7 @@ impl Front {
     /// number of results.
     pub(crate) fn publish(&mut self, engine: &Engine) -> usize {
         if mem::take(&mut self.fleet_changed) {
+            self.fleet.stores.lock().update(engine.ready_stores(), engine.last_input());
             self.fleet.replace(fleet_of(engine.fleet().filter(|broker| !engine.is_spare(broker))));
         }
         for sub in self.touched.drain(..) {

@@ -15,7 +15,7 @@ use crate::driver::controls::EXPIRING;
 use crate::key;
 use crate::mutant::Mutant;
 use crate::name::MessageId;
-use crate::topic::run::Run;
+use crate::topic::run::{Run, is_reusable};
 
 /// How long a cancel mark lasts after its run is due.
 const MARK_MS: u64 = 7 * 86_400_000;
@@ -87,6 +87,10 @@ impl Admin {
     pub async fn try_cancel_job(&self, topic: &str, id: MessageId, group: Option<&str>) -> Result<Cancellation, Error> {
         [topic].into_iter().chain(group).try_for_each(check)?;
         let mut scope = self.scope(Access::Change).await?;
+        // The mark of a job without a name covers it wherever it is.
+        if is_reusable(id) {
+            scope.miss_vanished().await?;
+        }
         let open = scope.open_runs(topic, id, group).await?;
         if open.runs.is_empty() {
             return scope.require_all().map(|()| open.otherwise.unwrap_or(Cancellation::NotFound));

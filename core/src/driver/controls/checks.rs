@@ -105,6 +105,8 @@ impl Checks {
     /// Acknowledges the jobs of a check that a broker reports as cancelled. Call [`on_reply`](Self::on_reply) next.
     pub(super) fn on_marks(&mut self, number: u64, response: &Response, records: &mut FinalRecords, io: &mut Io<'_>) {
         let Some(check) = self.open.get_mut(&number) else { return };
+        // The unavailable broker may be the only one of the two that has kept a mark.
+        check.has_failed |= matches!(response.result, Err(Fault::Unavailable));
         let positions = tracking::cancelled(response, &self.source, io).unwrap_or_default();
         let cancelled: Vec<_> = positions.iter().filter_map(|at| check.tracked.get(*at)).collect();
         for Waiting { delivery, .. } in check.messages.extract_if(.., |of| cancelled.contains(&&of.delivery.delivery)) {

@@ -10,6 +10,7 @@
 
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
+mod entry;
 mod keyed;
 mod outcome;
 mod pushed;
@@ -24,14 +25,13 @@ mod trim;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::format;
-use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
 
+use self::entry::{Due, delay_ms, extra_fields, schedule};
 use self::keyed::{KeyQueues, KeyState};
 use self::reclaim::Reclaim;
 use self::registration::{PARKED, PartitionStatus, Registration};
@@ -39,27 +39,26 @@ use self::replicated::Replication;
 pub(crate) use self::replicated::SessionId;
 use self::resend::Resends;
 use self::rotations::Rotations;
-use crate::command::{Add, Arg, By, Command, Eval, Extra};
+use crate::command::{Add, By, Command, Extra};
 use crate::config::{Endpoint, Limits};
 use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, OpId, Slab, Table, TopicId};
-use crate::key::{self, Key};
+use crate::key::Key;
 use crate::list::ListSpec;
 use crate::mutant::Mutant;
 use crate::name::{MessageId, fnv1a};
 use crate::op::{Call, Op, OpError, RejectReason, Rejected, Send, Stale};
 use crate::output::Event;
 use crate::rng::{Purpose, Rng, Seed};
-use crate::script::Script;
 use crate::send::{NotSent, Policy, Refused};
 use crate::session::Balancer;
-use crate::time::{Mono, Wall};
+use crate::time::Mono;
 use crate::timers::{TimerSlot, Timers};
 use crate::topic::partitions::Count;
 use crate::topic::registry::Registry;
 use crate::topic::retention::VersionedRetention;
 use crate::topic::run::{Run, is_reusable};
-use crate::topic::{Attributes, Expires, Message, TopicSpec, When, expires};
+use crate::topic::{Expires, Message, TopicSpec, When};
 
 /// All accepted operations, from submission to completion.
 #[derive(Debug)]
@@ -175,20 +174,6 @@ enum To {
     Topic(TopicId),
     /// A list queue.
     List(Arc<ListSpec>),
-}
-
-/// When a delayed message becomes due.
-#[derive(Clone, Copy, Debug)]
-enum Due {
-    /// A time on this process's clock. Time spent waiting for a broker counts towards the delay.
-    After(Mono),
-    /// This many milliseconds after the broker stores the message. Keyed and list messages use this, because deducting
-    /// each message's own wait for the broker would reorder messages that have the same delay.
-    AfterStoring(i64),
-    /// Like `AfterStoring`, for a message that replaces the waiting one of its key.
-    Debounced(i64),
-    /// A time on the broker's clock.
-    At(Wall),
 }
 
 impl Producer {
@@ -567,60 +552,3 @@ impl Producer {
         }
     }
 }
-
-impl Due {
-    fn of(when: When, ordered: bool, now: Mono) -> Option<Self> {
-        match when {
-            When::Now => None,
-            When::After(delay) if ordered => Some(Self::AfterStoring(delay_ms(delay))),
-            When::After(delay) => Some(Self::After(now + delay)),
-            When::At(wall) => Some(Self::At(wall)),
-        }
-    }
-
-    /// Encodes the time as a script argument in milliseconds: a delay, or a Unix time prefixed with `@`.
-    fn to_arg(self, now: Mono) -> Arg {
-        match self {
-            Self::At(wall) => Arg::Text(format!("@{}", wall.0.clamp(0, LATEST_MS)).into()),
-            Self::After(at) => Arg::Int(delay_ms(at.since(now))),
-            Self::AfterStoring(ms) | Self::Debounced(ms) => Arg::Int(ms),
-        }
-    }
-}
-
-fn delay_ms(delay: Duration) -> i64 {
-    i64::try_from(delay.as_millis()).unwrap_or(LATEST_MS).min(LATEST_MS)
-}
-
-/// Builds the optional fields of a stream entry: key, headers and expiry.
-fn extra_fields(Attributes { key, headers, expires, .. }: Attributes) -> Option<Arc<Extra>> {
-    if key.is_none() && headers.is_empty() && expires.is_none() {
-        return None;
-    }
-    let headers = headers.into_iter().map(|(name, value)| (format!("h:{name}").into(), value));
-    let expires = expires.map(|expires| (expires::FIELD.into(), expires.to_field()));
-    Some(Arc::new(Extra { key, headers: headers.chain(expires).collect() }))
-}
-
-/// Builds the script call that stores a delayed message in its partition's delay bucket.
-fn schedule(topic: &str, sending: &Sending, due: Due, now: Mono) -> Eval {
-    let bucket = key::delay_bucket(topic, sending.partition);
-    let id: Arc<str> = sending.id.to_string().into();
-    let mut args = alloc::vec![sending.partition.into(), Arg::Text(id.clone()), due.to_arg(now)];
-    args.extend(["payload".into(), Arg::Bytes(sending.body.clone()), "id".into(), Arg::Text(id)]);
-    if let Some(extra) = &sending.extra {
-        args.extend(extra.key.iter().flat_map(|key| ["key".into(), Arg::Bytes(key.clone())]));
-        let headers = extra.headers.iter();
-        args.extend(headers.flat_map(|(name, value)| [Arg::Bytes(name.clone()), Arg::Bytes(value.clone())]));
-    }
-    let mut keys = alloc::vec![bucket.items, bucket.bodies, bucket.index];
-    // A repeated send may be older than the waiting message.
-    if matches!(due, Due::Debounced(_)) && sending.ambiguous.is_none() && sending.resent_from.is_none() {
-        let key = sending.extra.as_ref().and_then(|extra| extra.key.as_deref());
-        keys.extend(key.map(|key| key::debounced(topic, MessageId::of(key))));
-    }
-    Eval { script: Script::Schedule, keys, args }
-}
-
-/// The latest time for which a message can be scheduled. The limit keeps Lua's floating-point arithmetic exact.
-const LATEST_MS: i64 = 1 << 50;

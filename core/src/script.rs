@@ -212,6 +212,7 @@ impl Script {
                 include_str!("scripts/lib/score.lua"),
                 include_str!("scripts/lib/run.lua"),
                 include_str!("scripts/lib/ended.lua"),
+                include_str!("scripts/lib/marks.lua"),
                 include_str!("scripts/schedule.lua")
             ),
             Self::Skip => concat!(include_str!("scripts/lib/clock.lua"), include_str!("scripts/skip.lua")),
@@ -259,7 +260,7 @@ impl Script {
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
             Self::Replay => "1aaa252984d382261ed3adc22bb7ac4a711570c9",
             Self::Retry => "fb131d930c7af5cecd08b694c9a26ddd0e573d13",
-            Self::Schedule => "2f216529faa843788c767c5bb5ddcd6dd3e30661",
+            Self::Schedule => "5ac15ef7965d07626a7d356289cc72ce794f7823",
             Self::Skip => "80de084a1698a9741e09af094dfe2814a8af8174",
             Self::Start => "acfff414f7cb8c9b7973b90abe7c436d22683fc4",
             Self::Tail => "5676994c293ad0058782b202f44a10b567a08828",

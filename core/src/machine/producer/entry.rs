@@ -11,6 +11,7 @@ use crate::key;
 use crate::name::MessageId;
 use crate::script::Script;
 use crate::time::{Mono, Wall};
+use crate::topic::run::is_reusable;
 use crate::topic::{Attributes, When, expires};
 
 /// When a delayed message becomes due.
@@ -73,8 +74,12 @@ pub(super) fn schedule(topic: &str, sending: &Sending, due: Due, now: Mono) -> E
         args.extend(headers.flat_map(|(name, value)| [Arg::Bytes(name.clone()), Arg::Bytes(value.clone())]));
     }
     let mut keys = alloc::vec![bucket.items, bucket.bodies, bucket.index];
+    let is_debounced = matches!(due, Due::Debounced(_));
+    if is_reusable(sending.id) && (sending.resent_from.is_some() || (is_debounced && sending.ambiguous.is_some())) {
+        args.push("latest".into());
+    }
     // A repeated send may be older than the waiting message.
-    if matches!(due, Due::Debounced(_)) && sending.ambiguous.is_none() && sending.resent_from.is_none() {
+    if is_debounced && sending.ambiguous.is_none() && sending.resent_from.is_none() {
         let key = sending.extra.as_ref().and_then(|extra| extra.key.as_deref());
         keys.extend(key.map(|key| key::debounced(topic, MessageId::of(key))));
     }

@@ -152,7 +152,9 @@ impl Container<'_> {
             Self::Bucket { partition, group, .. } => {
                 let args = [word(offset_ms), word(number)].into_iter().chain(counted(items));
                 let bucket = Partition { number, ..partition }.bucket(group);
-                lua(include_str!("../scripts/bucket_put.lua"), &keys_of(bucket), args)
+                let put =
+                    concat!(include_str!("../../../scripts/lib/run.lua"), include_str!("../scripts/bucket_put.lua"));
+                lua(put, &keys_of(bucket), args)
             }
             Self::List(list) => on("LPUSH", list, items.iter().flat_map(Item::values)),
             Self::Delayed { set, .. } => {

@@ -93,6 +93,27 @@ fn only_a_success_makes_later_sends_duplicates() {
 }
 
 #[test]
+fn a_scheduled_run_does_not_displace_a_later_one() {
+    for broker in 0..2 {
+        let test = async move |client: Client, group: Group, env: Env| {
+            let (topic, later) = (client.topic("t"), |body, name| Message::new(body).unique(name).delay(100 * SECOND));
+            sleep(2 * SECOND).await;
+            let cancelled = topic.send(later("old", "a").key("k")).await?.id;
+            client.admin().cancel_job("t", cancelled, Some("g")).await?;
+            topic.send(later("new", "a").key("k")).await?;
+            let (first, second) = (topic.send(later("old", "b")).await?, topic.send(later("new", "b")).await?);
+            assert_ne!(first.broker, second.broker);
+            env.drain(broker);
+            for id in [cancelled, second.id] {
+                assert_eq!(group.wait(id, 200 * SECOND).await?.result.unwrap(), "new");
+            }
+            Ok(())
+        };
+        simulate(Ok, test);
+    }
+}
+
+#[test]
 fn a_cancelled_job_takes_no_token() {
     let test = async |client: Client, group: Group, _| {
         group.wait(client.topic("t").send("first").await?.id, HOUR).await?;

@@ -186,7 +186,9 @@ impl Recurring {
         let Some(scheduler) = unless(signal.as_mut(), Scheduler::start(self)).await else { return Ok(()) };
         let mut scheduler = scheduler?;
         loop {
-            let Some(tick) = unless(signal.as_mut(), scheduler.next_due()).await else { return Ok(()) };
+            let Some(tick) = unless(signal.as_mut(), self.topic.client().polling(scheduler.next_due())).await else {
+                return Ok(());
+            };
             let (tick, mut pause) = (tick?, POLL);
             if scheduler.claim(tick).await? {
                 match scheduler.build(tick, build(time_of(tick))).await? {
@@ -356,7 +358,7 @@ impl<'a> Scheduler<'a> {
             let before = ready(&self.client().fleet());
             let pause = match self.write(0).await?.map(|(now, _)| self.ticks.step(now)) {
                 Some(Step::Claim(tick)) => return Ok(tick),
-                Some(Step::Wait(time)) => HEARTBEAT.min(time),
+                Some(Step::Wait(time)) => time,
                 Some(Step::Missed(ticks)) => {
                     let (title, first, last) = (self.job.title(), text(*ticks.start()), text(*ticks.end()));
                     let message = format!("{title} skips its missed ticks from {first} to {last}");
@@ -368,7 +370,7 @@ impl<'a> Scheduler<'a> {
                 None => POLL,
             };
             let changed = pin!(self.client().until(|fleet| ready(fleet) != before));
-            unless(changed, self.client().sleep(pause)).await.transpose()?;
+            unless(changed, self.client().poll_pause(HEARTBEAT, pause)).await.transpose()?;
         }
     }
 

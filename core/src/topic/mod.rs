@@ -78,6 +78,7 @@ pub struct TopicSpec {
     keeps: Option<u32>,
     replicas: u32,
     debounce: Option<Duration>,
+    run: Option<run::Run>,
 }
 
 impl TopicSpec {
@@ -130,6 +131,7 @@ impl TopicSpec {
             keeps: None,
             replicas: 0,
             debounce: None,
+            run: None,
         })
     }
 
@@ -155,6 +157,7 @@ impl TopicSpec {
             keeps,
             replicas: 0,
             debounce: None,
+            run: None,
         }))
     }
 
@@ -207,6 +210,16 @@ impl TopicSpec {
     pub(crate) fn with_partitions(&self, partitions: u32) -> Result<Arc<Self>, BadName> {
         let partitions = Self::new(&self.name, partitions)?.partitions.clone();
         Ok(Arc::new(Self { partitions, stated: true, ..self.clone() }))
+    }
+
+    /// Returns a copy with which a send is a copy of `run`.
+    #[cfg(feature = "std")]
+    pub(crate) fn in_run(&self, run: run::Run) -> Arc<Self> {
+        Arc::new(Self { run: Some(run), ..self.clone() })
+    }
+
+    pub(crate) fn run(&self) -> Option<run::Run> {
+        self.run
     }
 
     pub(crate) fn debounce(&self) -> Option<Duration> {

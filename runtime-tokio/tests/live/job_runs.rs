@@ -67,3 +67,19 @@ async fn a_broker_remembers_only_the_last_replaced_jobs() {
         assert_eq!(topic.group("g").status(sent[number].as_ref().unwrap().id).await.unwrap().state, state);
     }
 }
+
+#[tokio::test]
+async fn every_scheduler_gives_a_tick_the_same_run() {
+    require_redis!();
+    let servers = [Redis::start()];
+    let topic = client_of(&servers).await.topic("t");
+    let ticks = topic.recur("n", flota_tokio::Schedule::every(Duration::from_millis(100)).unwrap()).unwrap();
+    let mut jobs = within(topic.group("g").subscribe()).await.unwrap();
+    let check = async {
+        let job = jobs.next().await.unwrap();
+        assert_eq!(job.field(b"flota-run"), Some(job.body()));
+    };
+    within(ticks.run_until(check, |tick| tick.duration_since(std::time::UNIX_EPOCH).unwrap().as_micros().to_string()))
+        .await
+        .unwrap();
+}

@@ -185,6 +185,12 @@ impl Topic {
         self
     }
 
+    /// Makes each send of a name a copy of this run, instead of a new one.
+    pub(in crate::driver) fn in_run(mut self, run: crate::topic::run::Run) -> Self {
+        self.spec = self.spec.map(|spec| spec.in_run(run));
+        self
+    }
+
     /// Sets what happens if the connection is lost before the broker confirms a send. Default: [`Policy::AtLeastOnce`],
     /// which sends the message again.
     #[must_use]

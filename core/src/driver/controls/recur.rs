@@ -31,6 +31,7 @@ use crate::driver::message::{self, Completion};
 use crate::driver::{Stopper, Stopping, Topic, admin};
 use crate::key;
 use crate::name::{MessageId, is_name};
+use crate::topic::run::Run;
 use crate::topic::{BadName, Message};
 
 static RECUR: Lua = Lua::new(include_str!("scripts/recur.lua"));
@@ -432,7 +433,7 @@ impl<'a> Scheduler<'a> {
             self.write(tick).await?;
         }
         let message = message.id(job.message_id(tick)).header("flota-tick", text(tick));
-        match self.keeping_claim(tick, job.topic.send(message)).await? {
+        match self.keeping_claim(tick, job.topic.clone().in_run(Run(tick * 1_000)).send(message)).await? {
             Ok(_) => Ok(self.finish(tick).await?),
             Err(error @ Error::Op(_)) => Ok(self.warn(&error).await?),
             Err(error) => Err(error),

@@ -231,9 +231,10 @@ impl Producer {
             }
             key_hash = attributes.key.as_deref().map(fnv1a);
             extra = extra_fields(*attributes);
+            topic.run().into_iter().for_each(|run| runs::add_field(&mut extra, run));
         }
         let sending = Sending {
-            needs_run: id.is_some_and(is_reusable) && topic.keeps().is_none(),
+            needs_run: id.is_some_and(is_reusable) && topic.keeps().is_none() && topic.run().is_none(),
             replicas: topic.replicas(),
             to: To::Topic(self.topic_id(topic, cx)),
             broker: None,

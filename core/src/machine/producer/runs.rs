@@ -4,6 +4,7 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 
 use super::{Pending, Producer};
+use crate::command::Extra;
 use crate::id::{BrokerId, OpId};
 use crate::reply::{Reply, View};
 use crate::time::Mono;
@@ -36,14 +37,12 @@ impl Producer {
     pub(super) fn add_run(&mut self, op: OpId, now: Mono) {
         let run = self.begin_runs(1, now);
         if let Some(Pending::Send(sending)) = self.ops.get_mut(op) {
-            sending.set_run(run);
+            sending.needs_run = false;
+            add_field(&mut sending.extra, run);
         }
     }
 }
 
-impl super::Sending {
-    pub(super) fn set_run(&mut self, run: Run) {
-        self.needs_run = false;
-        Arc::make_mut(self.extra.get_or_insert_default()).headers.push((run::SENT.into(), run.to_string().into()));
-    }
+pub(super) fn add_field(extra: &mut Option<Arc<Extra>>, run: Run) {
+    Arc::make_mut(extra.get_or_insert_default()).headers.push((run::SENT.into(), run.to_string().into()));
 }

@@ -68,8 +68,8 @@ async fn wait(fleet: &Fleet, job: &JobIdArgs, limit: Option<Duration>) -> Result
     let connected = timeout(left(FIRST_LOOKUP[0]), connect).await;
     let mut admin = connected.unwrap_or_else(|_| Err(last_failure.unwrap_or_else(unreachable)))?;
     let mut found = None;
-    if let Ok(group) = timeout(left(FIRST_LOOKUP[1]), group_of(fleet, job)).await {
-        let status = admin.admin.wait_for_job(&job.topic, job.id, &group?, left(FIRST_LOOKUP[1])).await;
+    if let Some(group) = timeout(left(FIRST_LOOKUP[1]), group_of(fleet, job, &mut found)).await.unwrap_or(Ok(None))? {
+        let status = admin.admin.wait_for_job(&job.topic, job.id, &group, left(FIRST_LOOKUP[1])).await;
         found = Some(status.map_err(|why| failed("look up", job, &why))?);
     }
     print(&mut admin, job, found.as_slice())?;
@@ -90,10 +90,11 @@ async fn wait(fleet: &Fleet, job: &JobIdArgs, limit: Option<Duration>) -> Result
     }
 }
 
-/// `--group`, or the topic's only group. A topic has none until its first consumer starts.
-async fn group_of(fleet: &Fleet, job: &JobIdArgs) -> Result<String, Failure> {
+/// `--group`, or the topic's only group. A topic has none until its first consumer starts; the job's status until
+/// then goes to `early`. Returns `None` if that is final.
+async fn group_of(fleet: &Fleet, job: &JobIdArgs, early: &mut Option<JobStatus>) -> Result<Option<String>, Failure> {
     if let Some(group) = &job.group {
-        return Ok(group.clone());
+        return Ok(Some(group.clone()));
     }
     loop {
         match fleet.client.admin().allow_partial().job(&job.topic, job.id, None).await.as_deref() {
@@ -103,7 +104,13 @@ async fn group_of(fleet: &Fleet, job: &JobIdArgs) -> Result<String, Failure> {
                 return Err(failed("look up", job, why));
             }
             Ok([]) | Err(_) => sleep(POLL).await,
-            Ok([only]) => return Ok(only.group.clone()),
+            Ok([only]) if only.group.is_empty() => {
+                if early.insert(only.clone()).state.is_final() {
+                    return Ok(None);
+                }
+                sleep(POLL).await;
+            }
+            Ok([only]) => return Ok(Some(only.group.clone())),
             Ok(found) => {
                 let groups = output::one_line(&found.iter().map(|of| of.group.as_str()).collect::<Vec<_>>().join(", "));
                 return Err(
@@ -143,7 +150,9 @@ async fn cancel(fleet: &Fleet, admin: &mut PartialAdmin, job: &JobIdArgs) -> Res
             Ok(())
         }
         _ if job.json => Ok(()),
-        _ if found.is_empty() => output::line(&format!("job {} is cancelled for consumers that use --track", job.id)),
+        _ if found.iter().all(|status| status.group.is_empty()) => {
+            output::line(&format!("job {} is cancelled for consumers that use --track", job.id))
+        }
         _ if found.iter().any(|status| status.state == TrackedState::Running) => {
             output::line("a running handler is stopped within about a second")
         }
@@ -170,7 +179,7 @@ fn row(status: &JobStatus) -> Vec<Cell> {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_string());
     let text = status.result.as_deref().or(status.error.as_deref().map(str::as_bytes));
     vec![
-        Cell::text(&status.group),
+        Cell::text(if status.group.is_empty() { "-" } else { &status.group }),
         Cell::text(status.state),
         Cell::number(or_dash(status.attempt.map(|attempt| attempt.to_string()))),
         Cell::number(or_dash(status.progress.map(|percent| format!("{percent}%")))),
@@ -186,6 +195,7 @@ fn failed(action: &str, job: &JobIdArgs, why: &Error) -> Failure {
 #[derive(Serialize)]
 struct Line<'a> {
     id: String,
+    #[serde(skip_serializing_if = "str::is_empty")]
     group: &'a str,
     state: String,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -162,6 +162,17 @@ fn a_wait_lasts_until_its_timeout_without_a_broker() {
 }
 
 #[test]
+fn a_job_has_a_state_before_its_topic_has_a_group() {
+    require_redis!();
+    let fleet = Fleet::new(1);
+    let [replaced, scheduled] = [(); 2].map(|()| fleet.send("x --key k --debounce 1h"));
+    let ended = fleet.run(&format!("job wait t {replaced} --json"));
+    assert!(ended.code() == 1 && ended.json() == [json!({ "id": replaced, "state": "replaced" })], "{ended:?}");
+    assert_eq!(fleet.run(&format!("job show t {scheduled} --json")).json()[0]["state"], "scheduled");
+    fleet.start("recur t x --name n --every 100ms --no-overlap").until_said("is waiting for a first consumer");
+}
+
+#[test]
 fn a_cancel_that_the_consumers_ignore_fails() {
     require_redis!();
     let fleet = Fleet::new(1);

@@ -20,7 +20,8 @@ const RESULT_BYTES: usize = 4 << 10;
 /// The status of a job in each group, or `null` if `id` is not a message id.
 pub(super) async fn statuses(app: &App, topic: &str, id: &str) -> Result<Value, Refusal> {
     let Some(id) = MessageId::parse(id.trim()) else { return Ok(Value::Null) };
-    let found = available_admin(&app.client)?.job(topic, id, None).await?;
+    let mut found = available_admin(&app.client)?.job(topic, id, None).await?;
+    found.retain(|status| !status.group.is_empty());
     Ok(json!({ "id": id.to_string(), "groups": found.iter().take(MOST_GROUPS).map(row).collect::<Value>() }))
 }
 

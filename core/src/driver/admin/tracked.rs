@@ -145,7 +145,8 @@ impl Group {
 }
 
 impl Admin {
-    /// Returns the [status](Group::status) of a job in one group of its topic, or in each group, sorted by name.
+    /// Returns the [status](Group::status) of a job in one group of its topic, or in each group, sorted by name. If the
+    /// topic has no group yet, a job whose place is known has one status with an empty group.
     ///
     /// # Errors
     ///
@@ -155,6 +156,10 @@ impl Admin {
         let (mut scope, mut found) = (self.scope(Access::Read).await?, Vec::new());
         for group in &scope.groups_or(group, topic, id).await? {
             found.push(scope.latest(Subject { topic, group, id }).await?.0.status);
+        }
+        if found.is_empty() {
+            let status = scope.latest(Subject { topic, group: "", id }).await?.0.status;
+            found.extend(Some(status).filter(|status| status.state != TrackedState::Unknown));
         }
         Ok(found)
     }

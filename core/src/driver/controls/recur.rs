@@ -396,7 +396,9 @@ impl<'a> Scheduler<'a> {
             }
             Overlap::Skip(status) => {
                 let (state, group) = (status.state, status.group.escape_debug());
-                let message = format!("{title} skips the tick {time}, because {previous} is {state} in group {group}");
+                let place =
+                    if status.group.is_empty() { "for a first consumer".into() } else { format!("in group {group}") };
+                let message = format!("{title} skips the tick {time}, because {previous} is {state} {place}");
                 let remedy = "if this continues, check the group's consumers, or delete the group if it is unused";
                 self.client().report(Diagnostic::warning("tick_overlaps", message).with_remedy(remedy));
             }

@@ -50,6 +50,9 @@ pub(super) const FAMILIES: &[(&str, Owner, Fate)] = &[
     // Job controls.
     ("streaming:mq:job:T:ID", Owner::Topic, Fate::Copied),
     ("streaming:mq:job:T:cancelled", Owner::Topic, Fate::Copied),
+    ("streaming:mq:job:T:ended", Owner::Topic, Fate::Copied),
+    ("streaming:mq:topic:T:index:G:i", Owner::Group, Fate::Left),
+    ("streaming:mq:topic:T:index:G:i:retry", Owner::Group, Fate::Left),
     ("streaming:mq:recur:T:N", Owner::Topic, Fate::Left),
     ("streaming:mq:schedules", Owner::Fleet, Fate::Left),
     ("streaming:mq:controls", Owner::Fleet, Fate::Left),

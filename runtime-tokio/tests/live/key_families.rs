@@ -14,11 +14,12 @@ use crate::support::{PATIENCE, Redis, client_of, eventually, require_redis, with
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Examples of the families that need a large group, an older client, an announcer, a fault or a drain, or that vanish too
+/// Examples of the families that need a large group, many retries, an older client, an announcer, a fault or a drain, or that vanish too
 /// quickly to be seen reliably.
 const RARE: &[&str] = &[
     "streaming:mq:lease:t:g:turn",
     "streaming:mq:lease:t:g:wake",
+    "streaming:mq:topic:t:index:g:0:retry",
     "streaming:mq:list:imq:q:worker:1",
     "streaming:mq:list:imq:q:sweep",
     "streaming:mq:draining",
@@ -119,13 +120,13 @@ async fn use_topic(client: &Client, server: &Redis) -> BTreeSet<String> {
     next("retried").await.retry_after("later", HOUR).await.unwrap();
     assert_eq!(group.wait(MessageId::of(b"done"), PATIENCE).await.unwrap().state, TrackedState::Done);
     let unfinished = next("released").await;
-    topic.send_all(["backlog"; 5]).await;
+    topic.send_all(["backlog"; 60]).await;
     let seen = keys(server);
     jobs.close(Duration::ZERO).await.unwrap();
     drop(unfinished);
     client.admin().replay("t", Letters::ids([MessageId::of(b"replayed").to_string()])).await.unwrap();
     topic.cancel(topic.send(Message::new("x").unique("cancelled")).await.unwrap().id).await.unwrap();
-    topic.debounce(HOUR).send(Message::new("x").key("k")).await.unwrap();
+    topic.debounce(HOUR).send_all(["replaced", "x"].map(|body| Message::new(body).key("k"))).await;
     seen
 }
 

@@ -30,6 +30,7 @@ use crate::driver::client::{BrokerInfo, Client, Error, Stopped};
 use crate::driver::message::{self, Completion};
 use crate::driver::{Stopper, Stopping, Topic, admin};
 use crate::key;
+use crate::mutant::Mutant;
 use crate::name::{MessageId, is_name};
 use crate::topic::run::Run;
 use crate::topic::{BadName, Message};
@@ -378,6 +379,9 @@ impl<'a> Scheduler<'a> {
     /// Claims a tick, and skips it if it must not overlap the previous one. Returns whether to send it now.
     async fn claim(&mut self, tick: u64) -> Result<bool, Stopped> {
         let job = self.job;
+        if self.client().admin().is_mutant(Mutant::TickUnclaimed) {
+            return Ok(true);
+        }
         let Some((now, true)) = self.write(tick).await? else { return Ok(false) };
         let Some(previous) = self.ticks.sent().filter(|_| !job.may_overlap) else { return Ok(true) };
         let admin = self.client().admin().allow_partial();

@@ -127,7 +127,9 @@ impl<'a> User<'a> {
         self.send().await?;
         for _ in 0..STEPS {
             let status = self.client.topic("t").group("g").status(self.id()).await.ok();
-            status.iter().for_each(|status| self.check(status));
+            if let Some(status) = &status {
+                self.check(status).await;
+            }
             let is_dead = status.is_some_and(|status| status.state == TrackedState::Dead && !status.is_partial);
             match self.env.random() % 12 {
                 0..8 if is_dead => {
@@ -206,13 +208,30 @@ impl<'a> User<'a> {
         let (status, took) = (self.client.topic("t").group("g").wait(self.id(), timeout).await?, began.elapsed());
         let is_in_time = took.abs_diff(timeout) < SECOND / 100 || (took < timeout && status.state.is_final());
         assert!(is_in_time, "a wait of {timeout:?} took {took:?}: {status:?}");
-        self.check(&status);
+        self.check(&status).await;
         Ok(())
     }
 
-    fn check(&self, status: &JobStatus) {
+    async fn check(&self, status: &JobStatus) {
+        if status.state == TrackedState::Dead {
+            self.note_lost_replay().await;
+        }
         if !status.is_partial {
             self.model(|model| model.check(status, self.has_name(), now_ms(self.env)));
+        }
+    }
+
+    /// A failover can undo a replay, like any last write. The job is then a dead letter again.
+    async fn note_lost_replay(&self) {
+        let label = self.model(|model| model.latest().label.clone());
+        if self
+            .client
+            .admin()
+            .dead_letters("t", Letters::all().reason(label))
+            .await
+            .is_ok_and(|found| !found.is_empty())
+        {
+            self.model(|model| model.latest().note(Event::Reject));
         }
     }
 
@@ -221,7 +240,7 @@ impl<'a> User<'a> {
         while !self.jobs.is_empty() {
             let status = self.client.topic("t").group("g").wait(self.id(), 60 * SECOND).await?;
             self.model(|model| assert!(status.state.is_final(), "a job has not ended: {status:?} of {model:?}"));
-            self.check(&status);
+            self.check(&status).await;
             self.model(|model| model.check_ended());
             self.jobs.pop();
         }

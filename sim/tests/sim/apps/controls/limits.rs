@@ -93,14 +93,32 @@ fn limits_that_are_not_shared_are_found() {
     assert_found(|seed| limited(seed, true), "a limit was exceeded");
 }
 
+/// The fleet changes while the holder of the only permit is paused, and so cannot tell a new record broker.
+fn held_permit(seed: u64) -> Apps {
+    let meter = Shared::<Meter>::new();
+    let seen = meter.clone();
+    let worker = async move |client: Client, env: Env| -> HandlerResult {
+        sleep(3 * SECOND * env.instance()).await;
+        let group =
+            client.topic("t").group("g").in_flight(1).limit(Limit::new(&format!("db-{seed}")).concurrency(1))?;
+        Ok(group.run(|job| work(job, env.clone(), meter.clone(), 20 * SECOND)).await?)
+    };
+    fleet(seed).service("worker", 2, worker).test(async move |client, env| {
+        fill(&client, "t", numbered(6)).await?;
+        sleep(5 * SECOND).await;
+        env.pause("worker", 0, 9 * SECOND);
+        Change::make(seed, &env).await;
+        sleep(10 * SECOND).await;
+        assert_eq!(seen.with(|of| of.peak), 1, "a limit was exceeded");
+        Ok(())
+    })
+}
+
 #[test]
-#[cfg(feature = "mutants")]
-fn a_limit_on_one_broker_is_caught() {
-    super::assert_caught(
-        flota_core::mutant::Mutant::OneRecordBroker,
-        |seed| limited(seed, false),
-        "a limit was exceeded",
-    );
+fn a_permit_holds_through_a_change_that_its_holder_misses() {
+    check(seeds(), held_permit).unwrap();
+    #[cfg(feature = "mutants")]
+    super::assert_caught(flota_core::mutant::Mutant::OneRecordBroker, held_permit, "a limit was exceeded");
 }
 
 /// Runs `workers` consumers whose handlers each take `takes`, beside `test`.

@@ -62,6 +62,12 @@ fn no_tick_is_missed_or_doubled_while_the_fleet_changes() {
 }
 
 #[test]
+#[cfg(feature = "mutants")]
+fn a_tick_without_a_claim_is_caught() {
+    super::assert_caught(flota_core::mutant::Mutant::TickUnclaimed, |seed| recurring(seed, false), "sent twice");
+}
+
+#[test]
 fn a_schedule_that_no_process_runs_is_found() {
     assert_found(|seed| recurring(seed, true), "ticks were missed");
 }

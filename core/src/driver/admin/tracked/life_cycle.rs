@@ -189,13 +189,19 @@ impl Evidence {
 
     /// The record that counts, and its run.
     fn record(&self) -> Option<(&Record, Run)> {
-        // An older release's record states no run, so only its time compares with the others.
-        let lacks_run = |record: &Record| record.run == Run::FIRST && (self.is_reusable || record.status.state == Done);
-        let best = |lacking| {
-            let kind = self.records.iter().filter(move |record| lacks_run(record) == lacking);
+        let best = |has_run| {
+            let kind = self.records.iter().filter(move |record| (record.run > Run::FIRST) == has_run);
             kind.max_by_key(|record| (self.order(record.run), record.rank()))
         };
-        let record = [true, false].into_iter().filter_map(best).max_by_key(|record| record.written_ms)?;
+        let record = match (best(false), best(true)) {
+            // An older release's record states no run, so only its time compares with the others.
+            (Some(plain), Some(other))
+                if plain.written_ms > other.written_ms && (self.is_reusable || plain.status.state == Done) =>
+            {
+                plain
+            }
+            (plain, other) => other.or(plain)?,
+        };
         if record.run > Run::FIRST || record.status.state.is_final() {
             return Some((record, record.run));
         }
@@ -265,6 +271,8 @@ mod tests {
     #[test]
     fn a_record_without_a_run_counts_by_its_time() {
         assert_eq!(state(&[("done", 0, 8), ("dead", 0, 9)], &[]), Done);
+        let unnamed = Evidence { is_reusable: false, ..evidence(&[("done", 0, 8), ("retrying", 0, 9)], &[]) };
+        assert_eq!(unnamed.latest("g").status.state, Done);
         assert_eq!(state(&[("done", 0, 8), ("dead", 5, 9)], &[]), Dead);
         assert_eq!(state(&[("retrying", 5, 8), ("done", 0, 9)], &[]), Done);
         assert_eq!(state(&[("running", 0, 9)], &[(Place::Pending, 5)]), Running);

@@ -240,6 +240,14 @@ impl Scope {
         Ok(())
     }
 
+    /// Waits for up to a second after a failover, which hides the last sends until their producers repeat them.
+    pub(super) async fn await_resends(&self) -> Result<(), Error> {
+        let client = &self.admin.client;
+        let now = client.now().await?.mono;
+        let left = client.view().stores.lock().incomplete_for(now);
+        if left.is_zero() { Ok(()) } else { Ok(client.sleep(left).await?) }
+    }
+
     /// Fails if a broker was missed. For changes that services do not propagate to a returning broker.
     pub(super) fn require_all(&self) -> Result<(), Error> {
         match &self.missed {

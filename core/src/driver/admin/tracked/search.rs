@@ -45,6 +45,9 @@ type Cursor = (u64, Bytes);
 impl Scope {
     pub(super) async fn search(&mut self, job: Subject<'_>, retries: Retries) -> Result<Evidence, Error> {
         let mut evidence = Evidence { is_reusable: is_reusable(job.id), ..Evidence::default() };
+        if evidence.is_reusable {
+            self.await_resends().await?;
+        }
         // A drain can move a message between the replies of two brokers, but not twice.
         for _ in 0..2 {
             self.each(|broker| broker.search(job, retries)).await?.into_iter().for_each(|found| evidence.merge(found));

@@ -58,8 +58,18 @@ pub(super) fn has_recorder() -> bool {
 }
 
 pub(super) fn describe_all() {
-    let counters =
-        [PRODUCED, SEND_FAILED, CONSUMED, ACKNOWLEDGED, RETRIED, DEAD_LETTERED, CLAIMED, CALLS_SUCCEEDED, CALLS_FAILED];
+    let counters = [
+        PRODUCED,
+        SEND_FAILED,
+        CONSUMED,
+        ACKNOWLEDGED,
+        RETRIED,
+        DEAD_LETTERED,
+        CLAIMED,
+        CANCELLED,
+        CALLS_SUCCEEDED,
+        CALLS_FAILED,
+    ];
     with_recorder(|recorder| {
         for Metric(name, description) in counters {
             recorder.describe_counter(name.into(), Some(Unit::Count), description.into());

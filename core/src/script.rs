@@ -258,7 +258,7 @@ impl Script {
             Self::Rejoin => "e3326db96eb6c52be1e4424e69fe27c300c8b862",
             Self::Release => "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
-            Self::Replay => "1aaa252984d382261ed3adc22bb7ac4a711570c9",
+            Self::Replay => "b489d9c84134c54e7d5a1f54dfc31aa96de23fb5",
             Self::Retry => "fb131d930c7af5cecd08b694c9a26ddd0e573d13",
             Self::Schedule => "5ac15ef7965d07626a7d356289cc72ce794f7823",
             Self::Skip => "80de084a1698a9741e09af094dfe2814a8af8174",

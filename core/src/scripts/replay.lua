@@ -9,16 +9,17 @@ for i = 3, first and #ARGV - 1 or #ARGV do
   local e = redis.call('XRANGE', KEYS[1], ARGV[i], ARGV[i])[1]
   if not e then out[#out + 1] = 'gone'
   else
-    local b, from, part, origin, sent = { 'attempt', '1' }, '', '', nil, 0
+    local b, from, part, origin, sent, has_id = { 'attempt', '1' }, '', '', nil, 0, false
     for k = 1, #e[2], 2 do
       local f, v = e[2][k], e[2][k + 1]
+      has_id = has_id or f == 'id'
       if f == 'flota-run' then sent = tonumber(string.match(v, '^%d+$') or 0) end
       if f == 'dead-group' then from = v elseif f == 'dead-partition' then part = v elseif f == 'dead-origin' then origin = v
       elseif f ~= 'attempt' and f ~= 'expires' and string.sub(f, 1, 5) ~= 'dead-' and not (from ~= '' and JAVA[f]) then b[#b + 1] = f; b[#b + 1] = v end
     end
     if part ~= ARGV[2] or (ARGV[1] ~= '' and from ~= ARGV[1]) then out[#out + 1] = 'other'
     else
-      if first and ARGV[1] ~= '' then
+      if first and has_id and ARGV[1] ~= '' then
         b[#b + 1] = 'dead-replay'; b[#b + 1] = string.format('%.0f', math.max(first + i - 3, sent + 1))
       end
       if origin then b[#b + 1] = 'origin'; b[#b + 1] = origin end

@@ -311,7 +311,7 @@ impl Broker {
         }
         let (target, group) = destination(topic, letter.partition, &letter.group);
         let mut fields = replayed_fields(&found);
-        if !group.is_empty() {
+        if !group.is_empty() && found.field(0, b"id").is_some() {
             fields.splice(2..2, [run::REPLAYED.into(), super::word(self.admin.begin_runs(1).await?)]);
         }
         self.append_oversized(&target, group, fields).await?;

@@ -28,7 +28,7 @@ use core::cmp::Reverse;
 use core::time::Duration;
 
 use super::streams::partition_of;
-use super::{Consumer, Deliveries};
+use super::{Charge, Consumer, Deliveries, Held};
 use crate::command::{Arg, By, Command, Eval};
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect, Route, TopicTag};
@@ -132,7 +132,6 @@ impl Dedupe {
     }
 
     /// Frees the id of a message that is acknowledged without having been handled.
-    #[cfg(feature = "std")]
     pub(super) fn unlock(&mut self, id: DeliveryId) {
         self.to_record.extend(self.delivered.remove(&id).map(|copy| (copy, Duration::ZERO, false)));
     }
@@ -178,6 +177,15 @@ impl Consumer {
             && let Some(copy) = dedupe.delivered.remove(&id)
         {
             dedupe.delivered.insert(again, copy);
+        }
+    }
+
+    /// Frees the id of a tracked job that a verdict dead-letters, so that the next run of its name starts at once.
+    pub(super) fn unlock_if_dead(&mut self, id: DeliveryId, held: &Held, verdict: &Verdict) {
+        let (Some(dedupe), Some(_)) = (&mut self.dedupe, self.tracks_for) else { return };
+        let is_last = held.attempt >= self.spec.max_deliveries && held.charge != Charge::Waived;
+        if matches!(verdict, Verdict::Reject { .. }) || (is_last && matches!(verdict, Verdict::Retry { .. })) {
+            dedupe.unlock(id);
         }
     }
 

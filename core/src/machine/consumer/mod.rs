@@ -292,6 +292,7 @@ impl Consumers {
         } else {
             let started = held.charge != Charge::Waived;
             let verdict = if redelivery == Redelivery::ViaBroker { verdict } else { Verdict::Release { started } };
+            consumer.unlock_if_dead(id, &held, &verdict);
             consumer.note_verdict(id, &verdict);
             consumer.settle(id, &held, verdict, confirm, cx);
             consumer.advance_queue(queue, deliveries, cx);

@@ -3,16 +3,17 @@
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 use super::TrackedState;
-use super::life_cycle::Place;
+use super::life_cycle::{Dedupe, Place};
 use super::search::{Retries, Subject};
 use crate::diagnostic::Diagnostic;
 use crate::driver::Topic;
-use crate::driver::admin::{Access, Admin, Broker, Scope, check, parse, word};
+use crate::driver::admin::{Access, Admin, Broker, Scope, check, lua, parse, word};
 use crate::driver::client::Error;
 use crate::driver::controls::EXPIRING;
-use crate::key;
+use crate::key::{self, Key};
 use crate::mutant::Mutant;
 use crate::name::MessageId;
 use crate::topic::run::{Run, is_reusable};
@@ -43,6 +44,7 @@ struct Open {
     longest_wait_ms: u64,
     is_scheduled: bool,
     groups: BTreeSet<String>,
+    locks: Vec<Key>,
     /// The result if there are no runs. `None` if no group knows the job.
     otherwise: Option<Cancellation>,
 }
@@ -101,8 +103,12 @@ impl Admin {
         let lifetime = word(MARK_MS.saturating_add(open.longest_wait_ms));
         let args = runs.chain(scoped).chain([mark.clone()]).flat_map(|member| [member.into(), lifetime.clone()]);
         let (call, removes) = (&EXPIRING.call(&[key::cancel_marks(topic)], args), open.is_scheduled && group.is_none());
+        let locks = &open.locks;
         let cancel = |broker: Broker| async move {
             broker.read(call.command(false), parse::any).await?;
+            if !locks.is_empty() {
+                broker.read(lua(include_str!("../scripts/unlock.lua"), locks, []), parse::any).await?;
+            }
             if removes { broker.cancel(topic, &[id]).await } else { Ok(0) }
         };
         if scope.each(cancel).await?.into_iter().sum::<u64>() > 0 {
@@ -129,6 +135,8 @@ impl Scope {
         for group in groups.iter().map(String::as_str).chain(groups.is_empty().then_some("")) {
             let evidence = self.search(Subject { topic, group, id }, Retries::All).await?;
             open.is_scheduled |= evidence.messages.iter().any(|message| message.place == Place::Scheduled);
+            open.locks
+                .extend((is_reusable(id) && evidence.dedupe == Dedupe::Locked).then(|| key::once(topic, group, id)));
             for (run, wait_ms) in evidence.open_runs() {
                 open.runs.insert(run);
                 open.longest_wait_ms = open.longest_wait_ms.max(wait_ms);

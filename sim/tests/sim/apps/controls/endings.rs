@@ -76,12 +76,10 @@ fn only_a_success_makes_later_sends_duplicates() {
         let send = async |body| client.topic("t").send(Message::new(body).unique("name")).await.unwrap().id;
         let id = send("bad").await;
         assert_eq!(group.wait(id, HOUR).await?.state, Dead);
-        send("slow").await;
-        while group.status(id).await?.state == Waiting {
-            sleep(SECOND).await;
+        for (body, state) in [("slow", Running), ("snooze", Retrying)] {
+            assert_eq!(group.wait(send(body).await, 3 * SECOND).await?.state, state);
+            client.topic("t").cancel(id).await?;
         }
-        client.topic("t").cancel(id).await?;
-        assert_eq!(group.wait(id, HOUR).await?.state, Cancelled);
         assert_eq!(group.wait(send("third").await, 3 * SECOND).await?.result.unwrap(), "third");
         for _ in 0..2 {
             sleep(SECOND).await;

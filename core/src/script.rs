@@ -157,6 +157,7 @@ impl Script {
                 include_str!("scripts/lib/dead_letter.lua"),
                 include_str!("scripts/lib/run.lua"),
                 include_str!("scripts/lib/record.lua"),
+                include_str!("scripts/lib/marks.lua"),
                 include_str!("scripts/claim.lua")
             ),
             Self::Dead => concat!(
@@ -240,7 +241,7 @@ impl Script {
             Self::CallRecover => "b6fa0f9ca844287ae2c38983ead849e73c1abeb9",
             Self::CallTake => "3dd098331d2a09c7f68f972d6e85f32aad01d75f",
             Self::Cancel => "23ffe0f2acb3061299e556753d90bfd88d412eaf",
-            Self::Claim => "c25f962d466ab2d2c5199ff1cdbb1e7413053c91",
+            Self::Claim => "d80799bbb11d4118c55e2a4835af5e850a4a9fc8",
             Self::Dead => "b269d1b6e117a545c5ffcaa8e03329d503b6d1c5",
             Self::Due => "fbeacfaeb38492a3c233b329b74928fcfa53fd7b",
             Self::Ensure => "8d113ec776a767d281b3a8d2304610b9eb81e48d",

@@ -16,11 +16,16 @@ local got, dead, lost, room, ordered = {}, {}, {}, tonumber(ARGV[11]), ARGV[12] 
 local bytes, stamp = 0, stamper(KEYS[2], 'dead-ms')
 local is_adopted = not string.find(KEYS[1], 'stream:topic:', 1, true)
 local FLOTA_NAME = '%.' .. string.rep('%x', 16) .. '%.%d+$'
+local lifetime, ceiling = string.match(ARGV[#ARGV], '^track (%d+) (%d+)$')
+local function job_key(name) return string.gsub(KEYS[2], 'stream:topic:(.*):dlq$', 'streaming:mq:job:%1:') .. name end
+local function is_skipped(entry)                                       -- a dead letter could be replayed, and would run
+  local job, run = job_of(lifetime and entry[2] or {}, KEYS[1], entry[1])
+  return job and is_cancelled(job_key('cancelled'), job, whole(run), g, now_ms())
+end
 local function record_death(entry, attempts)
-  local lifetime, ceiling = string.match(ARGV[#ARGV], '^track (%d+) (%d+)$')
   local job, run = job_of(lifetime and entry[2] or {}, KEYS[1], entry[1])
   if not job then return end
-  local key, now = string.gsub(KEYS[2], 'stream:topic:(.*):dlq$', 'streaming:mq:job:%1:') .. job, now_ms()
+  local key, now = job_key(job), now_ms()
   if replaces(read_record(key, g, now), run, 'dead', tonumber(ceiling)) then
     local why = 'the delivery limit was reached, and the last consumer stopped without settling the job'
     write_record(key, g, run, 'dead ' .. whole(attempts) .. ' -', why, now, now + lifetime, now, redis.call('PTTL', key))
@@ -40,7 +45,7 @@ for i, p in ipairs(list) do
     for k = 1, #f, 2 do if f[k] == 'attempt' then before = (tonumber(f[k + 1]) or 1) - 1 end end
     local had = p[2] == me and n - 1 or n                              -- one's own that is not in hand did not arrive the last time
     if not e then redis.call('XACK', KEYS[1], g, id); lost[#lost + 1] = id
-    elseif had + before >= tonumber(ARGV[9]) then
+    elseif had + before >= tonumber(ARGV[9]) and not is_skipped(e) then
       local d = dead_letter(KEYS[2], id, f, g, ARGV[3], 'deliveries', string.format('%.0f', had + before), tostring(n))
       redis.pcall('XDEL', KEYS[2], '0-0')             -- memory pressure refuses only a first write: this one moves
       if type(redis.pcall('XADD', KEYS[2], '*', unpack(stamp(d)))) == 'string' then redis.call('XACK', KEYS[1], g, id); dead[#dead + 1] = id

@@ -219,9 +219,9 @@ impl Evidence {
         }
     }
 
-    /// A running handler may still succeed.
+    /// A running handler may still succeed. Consumers drop an expired message without looking for its mark.
     fn is_skipped(&self, state: TrackedState, run: Run) -> bool {
-        !state.is_final() && state != Running && self.cancelled.contains(&run)
+        (state == Expired || !state.is_final()) && state != Running && self.cancelled.contains(&run)
     }
 
     /// The run of a job of which there is no trace. That of a name exists nowhere, so only an older release's mark covers it.

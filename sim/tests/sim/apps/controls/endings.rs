@@ -159,3 +159,18 @@ fn a_wait_does_not_take_an_earlier_run_while_the_broker_of_its_own_is_down() {
         simulate(|group| Ok(group.track(HOUR)), test);
     }
 }
+
+#[test]
+fn a_cancelled_job_neither_dies_nor_expires() {
+    let test = async |client: Client, group: Group, env: Env| {
+        for message in [Message::new("crash"), Message::new("x").delay(20 * SECOND).expires(SECOND / 1_000)] {
+            let id = client.topic("t").send(message).await?.id;
+            sleep(10 * SECOND).await;
+            client.admin().cancel_job("t", id, Some("g")).await?;
+            env.settle().await;
+            assert_eq!((group.status(id).await?.state, env.dead_letters("t").len()), (Cancelled, 0));
+        }
+        Ok(())
+    };
+    simulate(|group| Ok(group.max_deliveries(1).track(HOUR)), test);
+}

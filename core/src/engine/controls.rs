@@ -68,6 +68,17 @@ impl Engine {
         self.consumers.queued(sub)
     }
 
+    /// The messages of a subscription that wait for their retry at the head of an ordering queue.
+    pub(crate) fn blocking_retries(&self, sub: SubId) -> impl Iterator<Item = &Delivery> {
+        self.consumers.blocking_retries(sub)
+    }
+
+    /// Ends the wait of one of those.
+    pub(crate) fn retry_now(&mut self, sub: SubId, delivery: DeliveryId) {
+        let (consumers, mut cx) = self.lend_consumers();
+        consumers.retry_now(sub, delivery, &mut cx);
+    }
+
     /// Makes a subscription ask its brokers whether they are draining.
     pub(crate) fn watch_drains(&mut self, sub: SubId) {
         self.consumers.watch_drains(sub);

@@ -198,10 +198,15 @@ impl Admitted {
         }
     }
 
-    /// Writes the records of the running jobs again, once a second.
+    /// Writes the records of the running jobs again, once a second. Looks for the marks of blocking retries too.
     pub(super) fn refresh(&mut self, io: &mut Io<'_>) {
         if self.refresh_at.take_if(|at| *at <= io.now.mono).is_none() {
             return;
+        }
+        for (broker, retries, call) in tracking::mark_queries(&self.source, io.engine.blocking_retries(self.source.sub))
+        {
+            io.send(broker, call, Tag::Gate(self.source.sub, GateTag::Blocking(retries)));
+            self.refresh_at = Some(io.now.mono + REFRESH);
         }
         let mut by_broker: BTreeMap<BrokerId, Vec<(DeliveryId, Record)>> = BTreeMap::new();
         for (delivery, job) in &self.jobs {

@@ -164,6 +164,13 @@ impl Gate {
                     }
                 }
             }
+            // The start check then skips them, which frees their keys.
+            GateTag::Blocking(retries) => {
+                let positions = tracking::cancelled(response, &self.source, io).unwrap_or_default();
+                for retry in positions.into_iter().filter_map(|at| retries.get(at)) {
+                    io.engine.retry_now(self.source.sub, *retry);
+                }
+            }
             GateTag::Refresh(jobs) => {
                 let positions = tracking::cancelled(response, &self.source, io).unwrap_or_default();
                 for job in positions.into_iter().filter_map(|at| jobs.get(at)) {

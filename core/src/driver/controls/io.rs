@@ -41,6 +41,8 @@ pub(super) enum GateTag {
     Marks(u64),
     /// The cancel marks of these waiting messages.
     Screen(Vec<DeliveryId>),
+    /// The cancel marks of these blocking retries.
+    Blocking(Vec<DeliveryId>),
     /// The records or the cancel marks of these running jobs.
     Refresh(Vec<DeliveryId>),
 }

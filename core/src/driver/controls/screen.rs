@@ -1,12 +1,11 @@
 //! Looks for the cancel marks of waiting messages just before a round, so that a cancelled job takes no token of a rate.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::vec::Vec;
+use alloc::collections::{BTreeSet, VecDeque};
 use core::time::Duration;
 
 use super::Source;
 use super::io::{GateTag, Io, Tag};
-use super::tracking::{BATCH, find_cancelled};
+use super::tracking::{BATCH, mark_queries};
 use super::waiting::Waiting;
 use crate::id::{BrokerId, DeliveryId};
 use crate::time::Mono;
@@ -39,19 +38,11 @@ impl Screen {
         if now < self.until && passed > 0 {
             return passed;
         }
-        let mut by_broker: BTreeMap<BrokerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
-        self.asked.clear();
-        for Waiting { delivery, .. } in waiting.iter().take(BATCH) {
-            self.asked.insert(delivery.delivery);
-            by_broker
-                .entry(delivery.broker)
-                .or_default()
-                .extend(source.tracked(delivery).map(|of| (delivery.delivery, of)));
-        }
-        for (broker, (deliveries, jobs)) in by_broker {
-            if !jobs.is_empty() && self.unanswered.insert(broker) {
+        let first = || waiting.iter().take(BATCH).map(|message| &message.delivery);
+        self.asked = first().map(|delivery| delivery.delivery).collect();
+        for (broker, deliveries, call) in mark_queries(source, first()) {
+            if self.unanswered.insert(broker) {
                 self.awaited.insert(broker);
-                let call = find_cancelled(source.topic(), source.group(), jobs.into_iter());
                 io.send(broker, call, Tag::Gate(source.sub, GateTag::Screen(deliveries)));
             }
         }

@@ -14,7 +14,7 @@ use super::io::{Io, Tag};
 use super::limiter::RETRY;
 use super::script::{Fault, Lua, Response, ScriptCall, numbers, word};
 use crate::diagnostic::Diagnostic;
-use crate::id::BrokerId;
+use crate::id::{BrokerId, DeliveryId};
 use crate::key;
 use crate::mutant::Mutant;
 use crate::name::MessageId;
@@ -115,6 +115,19 @@ pub(super) fn ask_for_marks(records: &[Record], tag: impl FnOnce() -> Tag, io: &
     let jobs = records.iter().map(|record| (record.id, record.run));
     io.send(broker, find_cancelled(first.source.topic(), first.source.group(), jobs), tag());
     true
+}
+
+/// Groups the tracked ones of `deliveries` by broker, each group with the call that finds its cancel marks.
+pub(super) fn mark_queries<'a>(
+    source: &Source,
+    deliveries: impl Iterator<Item = &'a Delivery>,
+) -> Vec<(BrokerId, Vec<DeliveryId>, ScriptCall)> {
+    let mut by_broker: BTreeMap<BrokerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
+    for (delivery, job) in deliveries.filter_map(|delivery| Some((delivery, source.tracked(delivery)?))) {
+        by_broker.entry(delivery.broker).or_default().extend([(delivery.delivery, job)]);
+    }
+    let call = |jobs: Vec<_>| find_cancelled(source.topic(), source.group(), jobs.into_iter());
+    by_broker.into_iter().map(|(broker, (deliveries, jobs))| (broker, deliveries, call(jobs))).collect()
 }
 
 /// The call that asks a broker which of these runs are cancelled.

@@ -41,6 +41,16 @@ impl Consumers {
         self.subs.get(sub).into_iter().flat_map(|consumer| consumer.queues.queued())
     }
 
+    pub(crate) fn blocking_retries(&self, sub: SubId) -> impl Iterator<Item = &Delivery> {
+        self.subs.get(sub).into_iter().flat_map(|consumer| consumer.queues.retrying())
+    }
+
+    pub(crate) fn retry_now(&mut self, sub: SubId, delivery: DeliveryId, cx: &mut Cx<'_>) {
+        if let Some((consumer, _)) = self.subs.split_mut(sub) {
+            consumer.plan(cx.now.mono, super::Task::Redeliver(delivery), cx);
+        }
+    }
+
     pub(crate) fn watch_drains(&mut self, sub: SubId) {
         self.subs.get_mut(sub).into_iter().for_each(|consumer| consumer.watches_drains = true);
     }

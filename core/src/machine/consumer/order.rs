@@ -143,6 +143,12 @@ impl OrderingQueues {
         self.queues.values().flat_map(|state| &state.waiting)
     }
 
+    /// The messages that wait for their retry.
+    #[cfg(feature = "std")]
+    pub(super) fn retrying(&self) -> impl Iterator<Item = &Delivery> {
+        self.retrying.values()
+    }
+
     /// Removes the messages that wait for their turn or their retry: those `of` one reader and partition, or all.
     fn take(&mut self, of: Option<(u32, u32)>, deliveries: &Deliveries) -> Vec<DeliveryId> {
         let matches = |reader, partition| of.is_none_or(|of| of == (reader, partition));

@@ -4,7 +4,7 @@
 local n = 0
 for i = 2, #ARGV do
   local removed = redis.call('ZREM', KEYS[1], ARGV[i])
-  if removed == 1 and KEYS[4] then record_ending(KEYS[4], KEYS[2], ARGV[i], 'cancelled') end
+  if removed == 1 and KEYS[4] then end_scheduled(KEYS[4], KEYS[2], ARGV[i], 'cancelled') end
   n = n + removed
   redis.call('HDEL', KEYS[2], ARGV[i])
 end

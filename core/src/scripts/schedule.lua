@@ -37,7 +37,7 @@ if KEYS[4] then
   local replaced = redis.call('GET', KEYS[4])
   redis.call('SET', KEYS[4], ARGV[2], 'PX', string.format('%.0f', due - now + 60000))
   if replaced and replaced ~= ARGV[2] then
-    if redis.call('ZREM', KEYS[1], replaced) == 1 then record_ending(key('job', ':ended'), KEYS[2], replaced, 'replaced') end
+    if redis.call('ZREM', KEYS[1], replaced) == 1 then end_scheduled(key('job', ':ended'), KEYS[2], replaced, 'replaced') end
     redis.call('HDEL', KEYS[2], replaced)
   end
   redis.call('ZADD', KEYS[3], redis.call('ZRANGE', KEYS[1], 0, 0, 'WITHSCORES')[2], ARGV[1])

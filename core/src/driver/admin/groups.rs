@@ -169,6 +169,7 @@ impl Admin {
             let partitions = self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default();
             let pending = broker.pending(topic, &partitions, group).await?;
             let streams: Vec<Key> = partitions.iter().map(|partition| key::partition(topic, *partition)).collect();
+            broker.end_skipped_jobs(topic, &partitions, group, start).await?;
             // Reset before discarding retries, so that an interruption loses nothing.
             broker.register(topic, &[], before.clone()).await?;
             broker.register(topic, &streams, registry.args_of(topic, group, Some(&text_of(&start)))).await?;

@@ -72,7 +72,7 @@ pub enum TrackedState {
     Done,
     /// The job is a dead letter.
     Dead,
-    /// The job was cancelled, or deleted while it was scheduled. A tracking consumer does not start it.
+    /// The job was cancelled, deleted while it was scheduled, or skipped by a reset. A tracking consumer does not start it.
     Cancelled,
     /// The job waits for its due time.
     Scheduled,

@@ -24,6 +24,8 @@ pub(in crate::driver) struct Registration {
     pub(in crate::driver) consumer: String,
     /// The name and the numbers of a limit, or `None` for tracking.
     pub(in crate::driver) limit: Option<(String, String)>,
+    /// How long a tracking consumer keeps its records. Older releases do not say.
+    pub(in crate::driver) keep_ms: Option<u64>,
 }
 
 impl Registration {
@@ -35,7 +37,7 @@ impl Registration {
             "limit" => Some((words.next()?, words.next()?)),
             _ => return None,
         };
-        Some(Self { topic, group, consumer, limit })
+        Some(Self { topic, group, consumer, limit, keep_ms: words.next().and_then(|ms| ms.parse().ok()) })
     }
 }
 
@@ -49,7 +51,7 @@ pub(super) struct Presence {
 impl Presence {
     pub(super) fn new(source: &Source) -> Self {
         let limits = source.settings.limits.iter().map(|limit| format!("limit {} {}", limit.name(), limit.describe()));
-        let settings = limits.chain(source.settings.track.map(|_| "track".into()));
+        let settings = limits.chain(source.settings.track.map(|keep| format!("track {}", keep.as_millis())));
         let members =
             settings.map(|setting| format!("{} {} {} {setting}", source.topic(), source.group(), source.consumer));
         Self { members: members.collect(), brokers: BTreeSet::new(), renew_at: Mono(0) }

@@ -3,7 +3,7 @@
 -- KEYS: partition 0, the topic's meta key.
 -- ARGV: topic, group, id; within how many ms a retry must be due to be found, 0, or 'all' before a cancellation; the
 -- step and the position at which to continue, 0 and '' at first.
--- Reply: {the next step or -1, its position, time, record, its run field, ending, 1 if the id has a cancel mark, how
+-- Reply: {the next step or -1, its position, time, record, its run field, endings, 1 if the id has a cancel mark, how
 -- long the id counts as handled or -1 if it is locked or 0, 1 if draining, {{place, run, due in, 1 if replayed}...}}.
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
@@ -146,8 +146,8 @@ end
 local record, marks = redis.call('HMGET', key('job', ':' .. id), group, group .. ':run'), key('job', ':cancelled')
 local has_mark = redis.call('ZSCORE', marks, id) or redis.call('ZSCORE', marks, id .. ':' .. group)
 local once = key('once', ':' .. group .. ':' .. id)
-local holder = redis.pcall('GET', once)
+local holder, endings = redis.pcall('GET', once), redis.pcall('HMGET', key('job', ':ended'), id, id .. ':' .. group)
 return { step < steps and step or -1, position, now, text(record[1]), text(record[2]),
-  text(redis.pcall('HGET', key('job', ':ended'), id)), has_mark and 1 or 0,
+  { text(endings[1]), text(endings[2]) }, has_mark and 1 or 0,
   holder == '' and redis.call('PTTL', once) or holder and -1 or 0,
   redis.call('EXISTS', NAMESPACE .. 'streaming:mq:draining'), copies }

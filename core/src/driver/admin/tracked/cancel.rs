@@ -16,10 +16,13 @@ use crate::driver::controls::EXPIRING;
 use crate::key::{self, Key};
 use crate::mutant::Mutant;
 use crate::name::MessageId;
+use crate::reply::StreamId;
 use crate::topic::run::{Run, is_reusable};
 
 /// How long a cancel mark lasts after its run is due.
 const MARK_MS: u64 = 7 * 86_400_000;
+/// How many endings of a topic a broker keeps at least.
+const ENDINGS: usize = 5_000;
 
 /// The result of [`Admin::try_cancel_job`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,5 +151,31 @@ impl Scope {
             };
         }
         Ok(open)
+    }
+}
+
+impl Broker {
+    /// Records the newest jobs that a reset to `last` will skip as cancelled. Otherwise their earlier states would remain.
+    pub(in crate::driver::admin) async fn end_skipped_jobs(
+        &self,
+        topic: &str,
+        partitions: &BTreeSet<u32>,
+        group: &str,
+        last: StreamId,
+    ) -> Result<(), Error> {
+        const SCRIPT: &str = concat!(
+            include_str!("../../../scripts/lib/padded.lua"),
+            include_str!("../../../scripts/lib/run.lua"),
+            include_str!("../../../scripts/lib/ended.lua"),
+            include_str!("../scripts/end_skipped.lua")
+        );
+        for partition in partitions.iter().copied().filter(|_| last > StreamId::MIN) {
+            let (bucket, retries) =
+                (key::retry_bucket(topic, partition, group), key::retry_stream(topic, partition, group));
+            let keys = [key::endings(topic), key::partition(topic, partition), retries, bucket.items, bucket.bodies];
+            let args = [word(group), word(last), word(ENDINGS.div_ceil(partitions.len()))];
+            self.read(lua(SCRIPT, &keys, args), parse::any).await?;
+        }
+        Ok(())
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct Record {
     run: Run,
     written_ms: u64,
     left_ms: u64,
+    /// The age of an ending, which no consumer has written.
+    ending_age_ms: Option<u64>,
 }
 
 /// A copy of the job's message that the group has not settled.
@@ -104,7 +106,19 @@ impl Record {
         let progress = attempt.and(progress.parse().ok());
         let status = JobStatus { attempt, progress, result, error, ..JobStatus::new("", state) };
         let left_ms = expires.parse::<u64>().ok()?.saturating_sub(now_ms);
-        (left_ms > 0).then_some(Self { status, run: run.unwrap_or(Run::FIRST), written_ms, left_ms })
+        (left_ms > 0).then_some(Self {
+            status,
+            run: run.unwrap_or(Run::FIRST),
+            written_ms,
+            left_ms,
+            ending_age_ms: None,
+        })
+    }
+
+    /// Parses the value of an ending, which states its own run.
+    pub(super) fn parse_ending(value: &Bytes, now_ms: u64) -> Option<Self> {
+        Self::parse(value, value, now_ms)
+            .map(|it| Self { ending_age_ms: Some(now_ms.saturating_sub(it.written_ms)), ..it })
     }
 
     /// Of two records of one run, the one with the higher rank counts. A consumer that has lost a message can write late.
@@ -129,6 +143,16 @@ impl Evidence {
         (self.now_ms, self.dedupe) = (self.now_ms.max(other.now_ms), self.dedupe.max(other.dedupe));
         self.has_mark |= other.has_mark;
         self.is_draining |= other.is_draining;
+    }
+
+    /// Whether an ending may have outlived the record of a later run.
+    pub(super) fn has_only_endings(&self) -> bool {
+        self.is_reusable && !self.records.is_empty() && self.records.iter().all(|record| record.ending_age_ms.is_some())
+    }
+
+    /// Drops the endings that would have expired if the group had recorded them.
+    pub(super) fn expire_endings(&mut self, keep_ms: u64) {
+        self.records.retain(|record| record.ending_age_ms < Some(keep_ms));
     }
 
     /// The runs whose marks can matter for [`latest`](Self::latest).

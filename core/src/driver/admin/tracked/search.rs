@@ -55,6 +55,11 @@ impl Scope {
                 break;
             }
         }
+        if evidence.has_only_endings() {
+            let all = self.each(Broker::registrations).await?.into_iter().flatten();
+            let kept = all.filter(|of| of.topic == job.topic && of.group == job.group).filter_map(|of| of.keep_ms);
+            evidence.expire_endings(kept.max().unwrap_or(u64::MAX));
+        }
         Ok(evidence)
     }
 
@@ -101,14 +106,14 @@ impl Broker {
 
 fn page(reply: &Reply) -> Option<(Option<Cursor>, Evidence)> {
     let parts: Vec<View<'_>> = reply.view().items()?.collect();
-    let &[step, position, now, record, run, ending, has_mark, handled, is_draining, messages] = &parts[..] else {
+    let &[step, position, now, record, run, endings, has_mark, handled, is_draining, messages] = &parts[..] else {
         return None;
     };
-    let (now_ms, ending) = (parse::unsigned(now)?, ending.slice()?);
-    let records = [Record::parse(&record.slice()?, run.as_bytes()?, now_ms), Record::parse(&ending, &ending, now_ms)];
+    let now_ms = parse::unsigned(now)?;
+    let endings = endings.items()?.filter_map(|ending| Record::parse_ending(&ending.slice()?, now_ms));
     let evidence = Evidence {
         now_ms,
-        records: records.into_iter().flatten().collect(),
+        records: endings.chain(Record::parse(&record.slice()?, run.as_bytes()?, now_ms)).collect(),
         messages: messages.items()?.map(unsettled).collect::<Option<_>>()?,
         dedupe: match handled.as_int()? {
             0 => Dedupe::None,

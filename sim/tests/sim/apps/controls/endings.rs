@@ -186,3 +186,23 @@ fn cancelling_a_blocking_retry_frees_its_key() {
     };
     simulate(|group| Ok(group.order(Order::Key).on_retry(flota_core::op::Retry::Block)), test);
 }
+
+#[test]
+fn a_reset_ends_the_runs_that_it_skips_and_an_ending_does_not_outlive_a_later_run() {
+    simulate(Ok, async |client, group, env| {
+        let send = async || client.topic("t").send(Message::new("x").unique("name")).await.unwrap().id;
+        let snoozed = client.topic("t").send("snooze").await?.id;
+        group.wait(send().await, HOUR).await?;
+        sleep(SECOND).await;
+        env.kill("worker", 0, 5 * SECOND);
+        sleep(SECOND).await;
+        let named = send().await;
+        sleep(SECOND).await;
+        client.admin().reset_group("t", "g", flota_core::driver::app::admin::Position::Now, true).await?;
+        assert_eq!([group.status(snoozed).await?.state, group.status(named).await?.state], [Cancelled; 2]);
+        assert_eq!(group.wait(send().await, HOUR).await?.state, Done);
+        sleep(21 * SECOND).await;
+        assert_eq!(group.status(named).await?.state, Unknown);
+        Ok(())
+    });
+}

@@ -53,6 +53,10 @@ impl Fleet {
         Ok(Self { client, config })
     }
 
+    pub(crate) fn discovers(&self) -> bool {
+        self.config.discovery.is_some()
+    }
+
     /// Connects without logging the client's warnings.
     pub(crate) async fn connect_quietly(options: Options) -> Result<Self, Failure> {
         let config = options.config().clone();

@@ -119,7 +119,7 @@ pub(crate) struct JobIdArgs {
     /// The message id, as shown by `flota send --print-ids` or `flota jobs`
     #[arg(value_parser = message_id)]
     pub(crate) id: MessageId,
-    /// The consumer group [default: every group of the topic]
+    /// The consumer group [default: every group of the topic; for wait, its only one]
     #[arg(short, long, value_parser = name)]
     pub(crate) group: Option<String>,
     #[command(flatten)]

@@ -65,7 +65,7 @@ async fn wait(fleet: &Fleet, job: &JobIdArgs, limit: Option<Duration>) -> Result
     };
     let unreachable =
         || Failure::new("timeout", format!("cannot look up job {}: a broker did not answer within --timeout", job.id));
-    let connected = timeout(left(FIRST_LOOKUP[0]), connect).await;
+    let connected = timeout(left(FIRST_LOOKUP[usize::from(!fleet.discovers())]), connect).await;
     let mut admin = connected.unwrap_or_else(|_| Err(last_failure.unwrap_or_else(unreachable)))?;
     let mut found = None;
     if let Some(group) = timeout(left(FIRST_LOOKUP[1]), group_of(fleet, job, &mut found)).await.unwrap_or(Ok(None))? {
@@ -74,14 +74,11 @@ async fn wait(fleet: &Fleet, job: &JobIdArgs, limit: Option<Duration>) -> Result
     }
     print(&mut admin, job, found.as_slice())?;
     match found.map_or((TrackedState::Unknown, false), |status| (status.state, status.is_partial)) {
-        (TrackedState::Done, is_partial) => {
-            if is_partial {
-                tracing::warn!("an unavailable broker may hold a later run of job {}", job.id);
-            }
-            Ok(())
-        }
+        (TrackedState::Done, _) => Ok(()),
         (state, _) if state.is_final() => Err(Failure::new("job_failed", format!("job {} is {state}", job.id))),
-        (TrackedState::Unknown, true) => Err(unreachable()),
+        (TrackedState::Unknown, true) => {
+            Err(unreachable().hint("that broker may hold its latest run; `flota job show` prints what the others know"))
+        }
         (TrackedState::Unknown, _) => {
             Err(Failure::new("timeout", format!("job {} has no record after --timeout", job.id))
                 .hint("it may still be waiting; check the id, and that its consumers use --track"))

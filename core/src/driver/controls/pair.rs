@@ -64,6 +64,10 @@ impl RecordBrokers {
         self.known_at.is_some_and(|at| at <= now)
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.stores.len()
+    }
+
     pub(super) fn known_at(&self) -> Option<Mono> {
         self.known_at
     }

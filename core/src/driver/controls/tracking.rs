@@ -98,7 +98,7 @@ pub(super) fn write(
         [run, record.state.into(), figures.into(), lifetime, record.text.clone()]
     });
     let ceiling = io.engine.fleet_time(io.now.mono).ceiling();
-    let call = TRACK.call(&keys, [word(source.group()), word(ceiling)].into_iter().chain(jobs));
+    let call = TRACK.call(&keys, [word(source.group()), word(ceiling), word(io.brokers.len())].into_iter().chain(jobs));
     io.send(broker, call, tag(records));
     Ok(())
 }

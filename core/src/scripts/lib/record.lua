@@ -5,9 +5,9 @@ local function parse_record(value, run_value)
   local state, figures, written, expires, at = string.match(value or '', '^(%a+) (%d+ %S+) (%d+) (%d+)\n()')
   if not state then return nil end
   -- An older release overwrites only the first field.
-  local run, run_written = string.match(run_value or '', '^run 0 (%d+) (%d+)')
+  local brokers, run, run_written = string.match(run_value or '', '^run (%d+) (%d+) (%d+)')
   return { state = state, figures = figures, written = written + 0, expires = expires + 0, text_at = at,
-    run = run_written == written and run + 0 or 0 }
+    run = run_written == written and run + 0 or 0, brokers = brokers }
 end
 local function read_record(key, group, now)
   local values = redis.pcall('HMGET', key, group, group .. ':run')
@@ -25,10 +25,11 @@ local function replaces(old, run, state, ceiling)
   if old.run > 0 and (run > ceiling) ~= (old.run > ceiling) then return old.run > ceiling end
   return run > old.run
 end
--- `head` is "STATE ATTEMPT PROGRESS", and `ttl` is the key's. A key of another type is left alone.
-local function write_record(key, group, run, head, text, written, expires, now, ttl)
+-- `head` is "STATE ATTEMPT PROGRESS", and `ttl` is the key's. `brokers` is how many the consumer reaches.
+-- A key of another type is left alone.
+local function write_record(key, group, run, head, text, written, expires, now, ttl, brokers)
   local times = string.format(' %.0f %.0f\n', written, expires)
   if type(redis.pcall('HSET', key, group, head .. times .. text)) ~= 'number' then return end
-  if run > 0 then redis.call('HSET', key, group .. ':run', 'run 0 ' .. whole(run) .. times) end
+  if run > 0 then redis.call('HSET', key, group .. ':run', 'run ' .. (brokers or 0) .. ' ' .. whole(run) .. times) end
   if ttl < expires - now then redis.call('PEXPIRE', key, whole(expires - now)) end
 end

@@ -30,6 +30,8 @@ pub(super) struct Evidence {
     /// Those of [`runs`](Self::runs) that a mark covers.
     pub(super) cancelled: BTreeSet<Run>,
     pub(super) is_draining: bool,
+    /// How many brokers have answered.
+    pub(super) brokers: usize,
 }
 
 /// One broker's record.
@@ -38,6 +40,8 @@ pub(super) struct Record {
     run: Run,
     written_ms: u64,
     left_ms: u64,
+    /// How many brokers its consumer reached, or 0 if that is unknown.
+    brokers: usize,
     /// The age of an ending, which no consumer has written.
     ending_age_ms: Option<u64>,
 }
@@ -83,7 +87,9 @@ impl Record {
     /// `run` is a value of the same form, with the run in place of the progress. It applies if it was written with `value`.
     pub(super) fn parse(value: &Bytes, run: &[u8], now_ms: u64) -> Option<Self> {
         let ([state, attempt, progress, written, expires], text_at) = split(value)?;
-        let run = split(run).filter(|(head, _)| head[3] == written).and_then(|(head, _)| Run::parse(head[2]));
+        let run = split(run).filter(|(head, _)| head[3] == written);
+        let brokers = run.and_then(|(head, _)| head[1].parse().ok()).unwrap_or(0);
+        let run = run.and_then(|(head, _)| Run::parse(head[2]));
         let written_ms = written.parse::<u64>().ok()?;
         let state = match state {
             "waiting" => Waiting,
@@ -111,6 +117,7 @@ impl Record {
             run: run.unwrap_or(Run::FIRST),
             written_ms,
             left_ms,
+            brokers,
             ending_age_ms: None,
         })
     }
@@ -143,6 +150,11 @@ impl Evidence {
         (self.now_ms, self.dedupe) = (self.now_ms.max(other.now_ms), self.dedupe.max(other.dedupe));
         self.has_mark |= other.has_mark;
         self.is_draining |= other.is_draining;
+    }
+
+    /// Whether a broker has gone since the latest record, so that it can have taken a later send of the name.
+    pub(super) fn has_lost_broker(&self) -> bool {
+        self.is_reusable && self.record().is_some_and(|(record, _)| record.brokers > self.brokers)
     }
 
     /// Whether an ending may have outlived the record of a later run.

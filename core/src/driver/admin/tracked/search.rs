@@ -60,7 +60,7 @@ impl Scope {
             let kept = all.filter(|of| of.topic == job.topic && of.group == job.group).filter_map(|of| of.keep_ms);
             evidence.expire_endings(kept.max().unwrap_or(u64::MAX));
         }
-        Ok(evidence)
+        Ok(Evidence { brokers: self.brokers().len(), ..evidence })
     }
 
     /// Fills in [`Evidence::cancelled`].

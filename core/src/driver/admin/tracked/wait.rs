@@ -14,21 +14,18 @@ use crate::driver::admin::{Access, Admin, check};
 use crate::driver::client::Error;
 use crate::name::MessageId;
 use crate::op::OpError;
-use crate::time::Mono;
 use crate::topic::run::Run;
 
 /// The first and the longest pause between two lookups.
 const POLL: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(500)];
-/// How long a wait gives an unavailable broker to return with a later run of a name. It covers a restart or a failover.
-const PATIENCE: Duration = Duration::from_secs(10);
 
 impl Group {
     /// Polls the [status](Self::status) of a job until its state [is final](TrackedState::is_final) or `timeout` has passed,
     /// and returns the last one. The pause between two lookups grows to 500 ms. A timeout of zero makes one lookup.
     ///
     /// An outage neither ends nor prolongs the wait: at the timeout, the status is then [partial](JobStatus::is_partial).
-    /// If a job with a unique name had ended before the wait began, an unavailable broker delays the result by up to 10 s,
-    /// because it may hold a later [run](TrackedState#runs).
+    /// If a job with a unique name had ended before the wait began, and a broker has failed since, the state stays unknown
+    /// until that broker is back, because it may hold a later [run](TrackedState#runs).
     ///
     /// # Errors
     ///
@@ -76,14 +73,14 @@ impl Admin {
                     if self.client.fleet().iter().all(|broker| broker.ready) && !latest.status.is_partial {
                         drop(self.take_coverage());
                     }
-                    if wait.on_lookup(latest, &evidence, self.client.now().await?.mono) {
+                    if wait.on_lookup(latest, &evidence) {
                         return Ok(());
                     }
                 }
                 Err(error) if is_outage(&error) || matches!(error, Error::Op(OpError::NotSent(_))) => wait.on_outage(),
                 Err(error) => return Err(error),
             }
-            self.client.poll_pause(pause, if wait.status.state.is_final() { pause } else { Duration::MAX }).await?;
+            self.client.poll_pause(pause, if wait.status.is_partial { pause } else { Duration::MAX }).await?;
             pause = (pause * 2).min(POLL[1]);
         }
     }
@@ -94,13 +91,12 @@ struct Wait {
     status: JobStatus,
     /// The latest run that was seen before its end.
     awaited: Option<Run>,
-    doubted_since: Option<Mono>,
 }
 
 impl Wait {
     fn new(group: &str) -> Self {
         let status = JobStatus { is_partial: true, ..JobStatus::new(group, TrackedState::Unknown) };
-        Self { status, awaited: None, doubted_since: None }
+        Self { status, awaited: None }
     }
 
     fn on_outage(&mut self) {
@@ -108,7 +104,7 @@ impl Wait {
     }
 
     /// Returns whether the wait is over.
-    fn on_lookup(&mut self, latest: Latest, evidence: &Evidence, now: Mono) -> bool {
+    fn on_lookup(&mut self, latest: Latest, evidence: &Evidence) -> bool {
         // A record without a run can be of any run that began before it was written.
         let written = latest.written_ms.filter(|_| latest.run == Run::FIRST);
         let run = written.map_or(latest.run, |ms| Run(ms.saturating_mul(1_000)));
@@ -123,7 +119,9 @@ impl Wait {
             self.awaited = Some(latest.run).filter(|_| self.status.state != TrackedState::Unknown).or(self.awaited);
             return false;
         }
-        let is_doubted = self.status.is_partial && evidence.is_reusable && self.awaited.is_none();
-        !is_doubted || *self.doubted_since.get_or_insert(now) + PATIENCE <= now
+        if self.status.is_partial && self.awaited.is_none() && evidence.has_lost_broker() {
+            *self = Self::new(&self.status.group);
+        }
+        self.status.state.is_final()
     }
 }

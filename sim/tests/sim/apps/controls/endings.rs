@@ -149,11 +149,18 @@ fn a_wait_does_not_take_an_earlier_run_while_the_broker_of_its_own_is_down() {
                 group.wait(topic.send(Message::new("old").unique("name")).await?.id, HOUR).await?;
             }
             let id = topic.send(Message::new("new").unique("name").delay(5 * SECOND)).await?.id;
-            let crash = async {
+            let late_wait = async {
                 sleep(SECOND).await;
                 env.crash_broker(broker, 45 * SECOND);
+                sleep(SECOND).await;
+                // A job that ends during the outage is not in doubt.
+                let other = topic.send(Message::new("x").unique("other")).await?.id;
+                sleep(SECOND).await;
+                assert_eq!(group.wait(other, SECOND).await?.state, Done);
+                group.wait(id, HOUR).await
             };
-            assert_eq!(tokio::join!(biased; group.wait(id, HOUR), crash).0?.result.unwrap(), "new");
+            let (early, late) = tokio::join!(biased; group.wait(id, HOUR), late_wait);
+            assert_eq!([early?.result.unwrap(), late?.result.unwrap()], ["new"; 2]);
             Ok(())
         };
         simulate(|group| Ok(group.track(HOUR)), test);

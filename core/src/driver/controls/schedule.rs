@@ -155,6 +155,12 @@ mod tests {
     }
 
     #[test]
+    fn a_pasted_line_may_have_a_byte_order_mark_quotes_and_a_comment() {
+        let pasted = "\u{feff}CRON_TZ=\"Asia/Tokyo\" 0 9 * * MON#2 # monthly";
+        assert_eq!(ticks(pasted, "UTC", "2027-03-01T12:00:00Z", 1), ["03-08T00:00"]);
+    }
+
+    #[test]
     fn a_skipped_local_time_ticks_when_the_gap_ends() {
         let madrid = |expression, count| ticks(expression, "Europe/Madrid", "2027-03-27T12:00:00Z", count);
         assert_eq!(madrid("30 2 * * *", 2), ["03-28T01:00", "03-29T00:30"]);

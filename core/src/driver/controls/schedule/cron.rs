@@ -34,8 +34,15 @@ pub(super) struct Cron {
 }
 
 pub(super) fn parse(expression: &str, zone: &str) -> Result<Schedule, InvalidSetting> {
-    let invalid = |why: &str| InvalidSetting(format!("invalid cron expression {expression:?}: {}", why.escape_debug()));
-    let mut fields: Vec<&str> = expression.split_whitespace().collect();
+    let invalid = |why: &str| {
+        let why = why.replace("CronPattern", "the expression").replace(char::is_control, "?");
+        InvalidSetting(format!("invalid cron expression {expression:?}: {why}"))
+    };
+    let mut fields: Vec<&str> = expression
+        .trim_start_matches('\u{feff}')
+        .split_whitespace()
+        .take_while(|field| !field.starts_with('#'))
+        .collect();
     let given = find_zone(zone)?;
     let zone = match take_zone(&mut fields).map(find_zone).transpose()? {
         Some(own) if own.iana_name() != given.iana_name() && !zone.eq_ignore_ascii_case("UTC") => {
@@ -75,7 +82,7 @@ fn find_zone(name: &str) -> Result<TimeZone, InvalidSetting> {
 fn take_zone<'a>(fields: &mut Vec<&'a str>) -> Option<&'a str> {
     if let Some(("CRON_TZ" | "TZ", zone)) = fields.first()?.split_once('=') {
         fields.remove(0);
-        return Some(zone);
+        return Some(zone.trim_matches(['"', '\'']));
     }
     // No step starts with a letter, so a misspelt zone gets the error of a zone.
     let has_city = |field: &str| field.split_once('/').is_some_and(|(_, city)| city.starts_with(char::is_alphabetic));

@@ -198,7 +198,7 @@ impl<'a> User<'a> {
         let replayed = self.client.admin().replay("t", Letters::all().reason(label)).await;
         let is_certain = replayed.is_ok_and(|swept| swept.done > 0);
         if !is_certain {
-            self.model(|model| model.latest().note(Event::Reject));
+            self.model(Model::doubt_replay);
         }
         is_certain
     }

@@ -113,6 +113,12 @@ impl Model {
         self.runs.iter_mut().rfind(|run| run.label == label).unwrap()
     }
 
+    /// The last replay may have begun no run, so the status may still be that of the one before.
+    pub(super) fn doubt_replay(&mut self) {
+        let [.., before, replay] = &mut self.runs[..] else { unreachable!() };
+        replay.events.extend(&before.events);
+    }
+
     /// An event for the runs that exist.
     pub(super) fn note_all(&mut self, event: Event) {
         self.runs.iter_mut().for_each(|run| run.note(event));

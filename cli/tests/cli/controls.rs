@@ -117,8 +117,9 @@ fn a_tracked_job_is_shown_awaited_and_cancelled() {
     require_redis!();
     let mut fleet = Fleet::new(2);
     let script = r#"case $(cat) in hang) echo began; sleep 999;; fail) echo "no <luck>" >&2; exit 3;; big) yes ü | head -c 99999;; *) echo ok;; esac"#;
-    let worker =
-        fleet.start(&format!("consume t -g g --track 1h --max-deliveries 1 --handler-timeout 1h --exec '{script}'"));
+    let metrics = format!("127.0.0.1:{}", crate::support::free_tcp_port());
+    let flags = format!("--track 1h --max-deliveries 1 --handler-timeout 1h --metrics {metrics}");
+    let worker = fleet.start(&format!("consume t -g g {flags} --exec '{script}'"));
     let [done, dead, big] = ["fine", "fail", "big"].map(|body| fleet.send(body));
     let awaited = fleet.run(&format!("job wait t {done} --json")).succeeded().json();
     assert_eq!(awaited, [json!({ "id": done, "group": "g", "state": "done", "attempt": 1, "result": "ok" })]);
@@ -139,6 +140,8 @@ fn a_tracked_job_is_shown_awaited_and_cancelled() {
         eventually(|| fleet.show(id), |job| job["state"] == "cancelled" && job["attempt"] == 1);
     }
     worker.until_said("it is skipped");
+    let counted = r#"flota_messages_cancelled_total{topic="t",group="g"} 2"#;
+    eventually(|| crate::prometheus::http_get(&metrics, "/metrics").unwrap(), |page| page.contains(counted));
     assert!(worker.lines().iter().filter(|line| line.ends_with("began")).count() <= 1);
     assert_eq!(fleet.run(&format!("job cancel mistyped {done}")).code(), 1);
     let too_late = fleet.run(&format!("job cancel t {done}"));

@@ -35,7 +35,7 @@ use core::time::Duration;
 use self::inventory::{Inventory, Topic};
 use self::order::Unordered;
 pub use self::preview::DrainPreview;
-pub(super) use self::replicas::Replicas;
+pub(super) use self::replicas::{PROMOTION_NOTICE_MS, Replicas};
 use self::settings::Settings;
 use self::targets::{History, Targets};
 use super::scope::{is_outage, join_all};

@@ -11,6 +11,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use core::task::Poll;
 use core::time::Duration;
 
+use super::drain::Replicas;
 use super::roster::Roster;
 use super::{Admin, Broker};
 use crate::config::Endpoint;
@@ -43,6 +44,8 @@ pub(in crate::driver) struct Shared {
     pub(super) has_awaited_roster: AtomicBool,
     /// The roster, and when the lookup of a job has read it.
     pub(super) roster: Mutex<Option<(Mono, Arc<Roster>)>>,
+    /// The primaries that had lost their replicas, and whose failover a cancellation has already awaited.
+    pub(super) unreplicated: Mutex<Vec<Replicas>>,
     /// Brokers whose current outage has been reported, so that polling does not repeat the warning.
     reported: Mutex<BTreeSet<BrokerId>>,
     /// The markers of the adopted streams whose refusal has been reported.
@@ -68,6 +71,7 @@ impl Shared {
             options,
             has_awaited_roster,
             roster: Mutex::new(None),
+            unreplicated: Mutex::new(Vec::new()),
             reported,
             forbidden_streams,
         }

@@ -14,7 +14,7 @@ use crate::name::fnv1a;
 use crate::reply::Reply;
 
 /// The time after a promotion by which a client has found the new primary and left the old one.
-pub(super) const PROMOTION_NOTICE_MS: u64 = 2_500;
+pub(in crate::driver::admin) const PROMOTION_NOTICE_MS: u64 = 2_500;
 /// The timeout of `WAIT`. It blocks the command connection, so it stays below the default `timing.response`.
 const CONFIRM_MS: &str = "3000";
 /// The time in which the replicas of a server without `INFO` are counted.

@@ -213,3 +213,21 @@ fn a_reset_ends_the_runs_that_it_skips_and_an_ending_does_not_outlive_a_later_ru
         Ok(())
     });
 }
+
+#[test]
+fn a_cancellation_survives_the_failover_of_every_broker() {
+    for brokers in 1..=2 {
+        let apps = Apps::new(1).brokers(brokers).replicas().test(async move |client, env| {
+            let (id, group) = (client.topic("t").send("x").await?.id, client.topic("t").group("g"));
+            group.status(id).await?;
+            sleep(SECOND + SECOND / 10).await;
+            (0..brokers).for_each(|broker| env.fail_over(broker));
+            sleep(SECOND / 100).await;
+            client.topic("t").cancel(id).await?;
+            sleep(15 * SECOND).await;
+            assert_eq!(group.status(id).await?.state, Cancelled);
+            Ok(())
+        });
+        apps.run().unwrap();
+    }
+}

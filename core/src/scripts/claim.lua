@@ -28,7 +28,7 @@ local function record_death(entry, attempts)
   local key, now = job_key(job), now_ms()
   if replaces(read_record(key, g, now), run, 'dead', tonumber(ceiling)) then
     local why = 'the delivery limit was reached, and the last consumer stopped without settling the job'
-    write_record(key, g, run, 'dead ' .. whole(attempts) .. ' -', why, now, now + lifetime, now, redis.call('PTTL', key))
+    write_record(key, g, run, 'dead ' .. whole(attempts) .. ' -', why, record_times(now, now + lifetime, now), redis.call('PTTL', key))
   end
 end
 for i, p in ipairs(list) do

@@ -4,7 +4,9 @@
 
 use alloc::collections::BTreeMap;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
+use core::fmt::{Display, Write};
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -83,19 +85,16 @@ pub(super) fn write(
     keys.extend(records.iter().map(|record| key::job(source.topic(), record.id)));
     let least = if matches!(*state, "starting" | "running") { RUNNING_LIFE } else { Duration::ZERO };
     let lifetime = source.settings.track.unwrap_or_default().max(least);
-    let (usual, has_runs) = (word(lifetime.as_millis()), !io.engine.is_mutant(Mutant::OldRecordKept));
-    let jobs = records.iter().flat_map(|record| {
-        let figures = match record.progress {
-            Some(percent) => format!("{} {percent}", record.attempt),
-            None => format!("{} -", record.attempt),
-        };
-        let run = if record.run > Run::FIRST && has_runs { word(record.run) } else { "0".into() };
-        let lifetime = if record.wait.is_zero() {
-            usual.clone()
-        } else {
-            word(lifetime.saturating_add(record.wait).as_millis().min(1 << 50))
-        };
-        [run, record.state.into(), figures.into(), lifetime, record.text.clone()]
+    let (has_runs, mut last) = (!io.engine.is_mutant(Mutant::OldRecordKept), (None, Bytes::new()));
+    let jobs = records.iter().flat_map(|&Record { run, wait, state, attempt, progress, ref text, .. }| {
+        let facts = Some((run, wait, state, attempt, progress));
+        if last.0 != facts {
+            let (run, ms) =
+                (if has_runs { run } else { Run::FIRST }, lifetime.saturating_add(wait).as_millis().min(1 << 50));
+            let progress: &dyn Display = progress.as_ref().map_or(&"-", |percent| percent);
+            last = (facts, format!("{run} {ms} {state} {attempt} {progress}").into());
+        }
+        [last.1.clone(), text.clone()]
     });
     let ceiling = io.engine.fleet_time(io.now.mono).ceiling();
     let call = TRACK.call(&keys, [word(source.group()), word(ceiling), word(io.brokers.len())].into_iter().chain(jobs));
@@ -136,8 +135,9 @@ pub(in crate::driver) fn find_cancelled(
     group: &str,
     jobs: impl Iterator<Item = (MessageId, Run)>,
 ) -> ScriptCall {
-    let jobs = jobs.flat_map(|(id, run)| [word(id), if run > Run::FIRST { word(run) } else { "0".into() }]);
-    MARKED.call(&[key::cancel_marks(topic)], [word(group)].into_iter().chain(jobs))
+    let mut list = String::new();
+    jobs.for_each(|(id, run)| _ = write!(list, "{id} {run} "));
+    MARKED.call(&[key::cancel_marks(topic)], [word(group), list.into()])
 }
 
 /// The positions of the cancelled jobs, from the reply to a write or to [`find_cancelled`].

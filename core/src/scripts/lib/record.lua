@@ -25,11 +25,17 @@ local function replaces(old, run, state, ceiling)
   if old.run > 0 and (run > ceiling) ~= (old.run > ceiling) then return old.run > ceiling end
   return run > old.run
 end
+-- A key outlives its record by a second, so that the end of a quick job need not extend it.
+local function record_times(written, expires, now)
+  local left = expires - now
+  return { text = string.format(' %.0f %.0f\n', written, expires), left = left, ttl = whole(left + 1000) }
+end
 -- `head` is "STATE ATTEMPT PROGRESS", and `ttl` is the key's. `brokers` is how many the consumer reaches.
 -- A key of another type is left alone.
-local function write_record(key, group, run, head, text, written, expires, now, ttl, brokers)
-  local times = string.format(' %.0f %.0f\n', written, expires)
-  if type(redis.pcall('HSET', key, group, head .. times .. text)) ~= 'number' then return end
-  if run > 0 then redis.call('HSET', key, group .. ':run', 'run ' .. (brokers or 0) .. ' ' .. whole(run) .. times) end
-  if ttl < expires - now then redis.call('PEXPIRE', key, whole(expires - now)) end
+local function write_record(key, group, run, head, text, times, ttl, brokers)
+  if type(redis.pcall('HSET', key, group, head .. times.text .. text)) ~= 'number' then return end
+  if run > 0 then
+    redis.call('HSET', key, group .. ':run', 'run ' .. (brokers or 0) .. ' ' .. whole(run) .. times.text)
+  end
+  if ttl < times.left then redis.call('PEXPIRE', key, times.ttl) end
 end

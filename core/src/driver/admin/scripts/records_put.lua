@@ -19,7 +19,8 @@ for i, key in ipairs(KEYS) do
   if new then new.written, new.expires = new.written + ARGV[1], new.expires + ARGV[1] end
   if new and new.state ~= 'run' and new.expires > now and (not old or is_newer(new, old, key)) then
     local head, text = new.state .. ' ' .. new.figures, string.sub(value, new.text_at)
-    write_record(key, group, new.run, head, text, new.written, new.expires, now, redis.call('PTTL', key), new.brokers)
+    local times = record_times(new.written, new.expires, now)
+    write_record(key, group, new.run, head, text, times, redis.call('PTTL', key), new.brokers)
   end
 end
 return 1

@@ -50,6 +50,7 @@ async fn a_refused_cancellation_writes_nothing() {
         let id = within(topic.send(message)).await.unwrap().id;
         assert_eq!(topic.group("g").wait(id, PATIENCE).await.unwrap().result.unwrap(), "2", "the run is no sent field");
         assert_eq!(cancel(id).await, Cancellation::Finished);
+        assert!(servers[0].count(&["TTL", &format!("streaming:mq:job:t:{id}")]) > 3_000);
     }
     assert_eq!(servers[0].count(&["EXISTS", "streaming:mq:job:t:cancelled"]), 0);
 }

@@ -41,6 +41,7 @@ struct Job {
     id: Option<(MessageId, Run)>,
     broker: BrokerId,
     attempt: u32,
+    started: Mono,
     progress: Option<u8>,
     result: Bytes,
     interruption: Option<Interruption>,
@@ -68,6 +69,7 @@ impl Job {
             progress: self.progress,
             text,
             wait: Duration::ZERO,
+            started: Some(self.started),
         })
     }
 
@@ -113,7 +115,16 @@ impl Admitted {
                 self.refresh_at.get_or_insert(now + REFRESH);
             }
             let (broker, attempt, result) = (delivery.broker, delivery.attempt, Bytes::new());
-            let job = Job { id, broker, attempt, progress: None, result, interruption: None, is_settled: false };
+            let job = Job {
+                id,
+                broker,
+                attempt,
+                started: now,
+                progress: None,
+                result,
+                interruption: None,
+                is_settled: false,
+            };
             self.jobs.insert(delivery.delivery, job);
         }
         self.queue.push(&mut deliveries, &mut Vec::new());

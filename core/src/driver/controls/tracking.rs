@@ -41,6 +41,8 @@ static MARKED: Lua = Lua::new(concat!(include_str!("../../scripts/lib/marks.lua"
 pub(super) const REFRESH: Duration = Duration::from_secs(1);
 /// The least lifetime of a running job's record, which must outlast a late refresh.
 const RUNNING_LIFE: Duration = Duration::from_secs(10);
+/// The key of a record outlives it by at least this long, so a job that succeeds sooner need not extend it.
+const QUICK: Duration = Duration::from_millis(500);
 /// The most bytes of a result or an error in a record.
 pub(in crate::driver) const MAX_TEXT: usize = 64 << 10;
 /// The most records in one script.
@@ -61,6 +63,8 @@ pub(super) struct Record {
     pub(super) text: Bytes,
     /// The longest time until the job's next delivery, which the record must outlast.
     pub(super) wait: Duration,
+    /// When the job was passed to the application.
+    pub(super) started: Option<Mono>,
 }
 
 impl Record {
@@ -69,7 +73,18 @@ impl Record {
         let ((id, run), source) = (source.tracked(delivery)?, Arc::clone(source));
         let attempt = delivery.attempt.saturating_sub(matches!(state, "waiting" | "expired").into());
         let (broker, text) = (delivery.broker, Bytes::new());
-        Some(Self { source, broker, id, run, state, attempt, progress: None, text, wait: Duration::ZERO })
+        Some(Self {
+            source,
+            broker,
+            id,
+            run,
+            state,
+            attempt,
+            progress: None,
+            text,
+            wait: Duration::ZERO,
+            started: None,
+        })
     }
 }
 
@@ -86,7 +101,9 @@ pub(super) fn write(
     let least = if matches!(*state, "starting" | "running") { RUNNING_LIFE } else { Duration::ZERO };
     let lifetime = source.settings.track.unwrap_or_default().max(least);
     let (has_runs, mut last) = (!io.engine.is_mutant(Mutant::OldRecordKept), (None, Bytes::new()));
-    let jobs = records.iter().flat_map(|&Record { run, wait, state, attempt, progress, ref text, .. }| {
+    let jobs = records.iter().flat_map(|&Record { run, wait, state, attempt, progress, started, ref text, .. }| {
+        let is_quick = run == Run::FIRST && state == "done" && started.is_some_and(|at| io.now.mono < at + QUICK);
+        let state = if is_quick { "quick" } else { state };
         let facts = Some((run, wait, state, attempt, progress));
         if last.0 != facts {
             let (run, ms) =

@@ -37,5 +37,5 @@ local function write_record(key, group, run, head, text, times, ttl, brokers)
   if run > 0 then
     redis.call('HSET', key, group .. ':run', 'run ' .. (brokers or 0) .. ' ' .. whole(run) .. times.text)
   end
-  if ttl < times.left then redis.call('PEXPIRE', key, times.ttl) end
+  if ttl < times.left + 500 then redis.call('PEXPIRE', key, times.ttl) end
 end

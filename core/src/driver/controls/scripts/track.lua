@@ -3,6 +3,7 @@
 -- KEYS: the topic's cancel marks, then one record for each job.
 -- ARGV: group, the ceiling of runs, the number of ready brokers; then for each job "RUN LIFETIME STATE ATTEMPT
 -- PROGRESS", and its result or error. The lifetime is in ms. The state `starting` is stored as `running`.
+-- `quick` is `done` for run 0, so soon after the start that the key's lifetime still suffices.
 -- Reply: {1 if the server had no memory for the records, else 0; then the position of each job that is cancelled}.
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
@@ -11,6 +12,7 @@ local full = is_full()
 local may_write = not full or open_overdraft('jobs', 4194304)
 local has_marks = redis.call('EXISTS', KEYS[1]) == 1
 local are_new = string.find(ARGV[4], ' starting ') and redis.call('EXISTS', unpack(KEYS, 2)) == 0
+local STORED_AS = { starting = 'running', quick = 'done' }
 local reply, bytes, written = { may_write and 0 or 1 }, 0, {}
 local facts, run_text, run, lifetime, state, figures, usual_head, times
 for job = 1, #KEYS - 1 do
@@ -19,7 +21,7 @@ for job = 1, #KEYS - 1 do
     local previous = lifetime
     facts = ARGV[2 * job + 2]
     run_text, lifetime, state, figures = string.match(facts, '^(%d+) (%d+) (%a+)(.*)')
-    run, usual_head = tonumber(run_text), (state == 'starting' and 'running' or state) .. figures
+    run, usual_head = tonumber(run_text), (STORED_AS[state] or state) .. figures
     if lifetime ~= previous then times = record_times(now, now + lifetime, now) end
   end
   local head, is_running = usual_head, state == 'starting' or state == 'running'
@@ -27,7 +29,12 @@ for job = 1, #KEYS - 1 do
     reply[#reply + 1] = job
     if state == 'starting' then head = 'cancelled' .. figures end
   end
-  if may_write then
+  if may_write and state == 'quick' then
+    if redis.pcall('HSET', key, group, head .. times.text .. text) == 1 and redis.call('PTTL', key) < times.left then
+      redis.call('PEXPIRE', key, times.ttl)
+    end
+    bytes = bytes + #key + #text + 170
+  elseif may_write then
     local ttl = are_new and not written[key] and -2 or redis.call('PTTL', key)
     -- The success of a job without a name counts whatever was recorded.
     local old = ttl ~= -2 and (run > 0 or state ~= 'done') and read_record(key, group, now)

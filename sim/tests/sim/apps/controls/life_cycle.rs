@@ -214,7 +214,7 @@ impl<'a> User<'a> {
 
     async fn check(&self, status: &JobStatus) {
         if status.state == TrackedState::Dead {
-            self.note_lost_replay().await;
+            self.note_lost_replays().await;
         }
         if !status.is_partial {
             self.model(|model| model.check(status, self.has_name(), now_ms(self.env)));
@@ -222,22 +222,18 @@ impl<'a> User<'a> {
     }
 
     /// A failover can undo a replay, like any last write. The job is then a dead letter again.
-    async fn note_lost_replay(&self) {
-        let label = self.model(|model| model.latest().label.clone());
-        if self
-            .client
-            .admin()
-            .dead_letters("t", Letters::all().reason(label))
-            .await
-            .is_ok_and(|found| !found.is_empty())
+    async fn note_lost_replays(&self) {
+        for letter in
+            self.client.admin().dead_letters("t", Letters::ids([self.id().to_string()])).await.unwrap_or_default()
         {
-            self.model(|model| model.latest().note(Event::Reject));
+            self.model(|model| model.run(std::str::from_utf8(&letter.body).unwrap()).note(Event::Reject));
         }
     }
 
     async fn check_ended(mut self) -> HandlerResult {
         self.jobs.dedup();
         while !self.jobs.is_empty() {
+            self.note_lost_replays().await;
             let status = self.client.topic("t").group("g").wait(self.id(), 60 * SECOND).await?;
             self.model(|model| assert!(status.state.is_final(), "a job has not ended: {status:?} of {model:?}"));
             self.check(&status).await;

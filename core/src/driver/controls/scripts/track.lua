@@ -15,6 +15,9 @@ local are_new = string.find(ARGV[4], ' starting ') and redis.call('EXISTS', unpa
 local STORED_AS = { starting = 'running', quick = 'done' }
 local reply, bytes, written = { may_write and 0 or 1 }, 0, {}
 local facts, run_text, run, lifetime, state, figures, usual_head, times
+-- A dead run starts again after an older release's replay. A start that was sent before the end, a minute below the
+-- ceiling, has been delayed on a lost connection.
+local function reopens(old) return old.state == 'dead' and ceiling / 1000 - 60000 > old.written - 100 end
 for job = 1, #KEYS - 1 do
   local key, text = KEYS[job + 1], ARGV[2 * job + 3]
   if facts ~= ARGV[2 * job + 2] then -- most jobs have those of the previous one
@@ -38,7 +41,7 @@ for job = 1, #KEYS - 1 do
     local ttl = are_new and not written[key] and -2 or redis.call('PTTL', key)
     -- The success of a job without a name counts whatever was recorded.
     local old = ttl ~= -2 and (run > 0 or state ~= 'done') and read_record(key, group, now)
-    if not old or replaces(old, run, state, ceiling) then
+    if not old or replaces(old, run, state == 'starting' and not reopens(old) and 'running' or state, ceiling) then
       write_record(key, group, run, head, text, times, ttl, ARGV[3])
       bytes = bytes + #key + #text + (run > 0 and 240 or 170)
       if run > 0 then written[key] = true end

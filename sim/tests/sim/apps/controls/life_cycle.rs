@@ -78,10 +78,10 @@ async fn worker(seed: u64, client: Client, env: Env, models: Models) -> HandlerR
         }
     };
     let handle = async |job: Job| -> HandlerResult {
-        let label = job.text()?.to_string();
+        let (label, is_replay) = (job.text()?.to_string(), job.field(b"dead-replay").is_some());
         let with = |action: &dyn Fn(&mut model::Run)| {
             models.with(|models| {
-                let run = models.get_mut(label.split(' ').next().unwrap()).unwrap().run(&label);
+                let run = models.get_mut(label.split(' ').next().unwrap()).unwrap().run(&label, is_replay);
                 let before = (run.script, run.has(Event::Start));
                 action(run);
                 before
@@ -221,8 +221,9 @@ impl<'a> User<'a> {
         if status.state == TrackedState::Dead {
             self.note_lost_replays().await;
         }
+        let has_resent = self.client.send_report().await.unwrap().repeated() > 0;
         if !status.is_partial {
-            self.model(|model| model.check(status, self.has_name(), now_ms(self.env)));
+            self.model(|model| model.check(status, self.has_name(), has_resent, now_ms(self.env)));
         }
     }
 
@@ -231,7 +232,7 @@ impl<'a> User<'a> {
         for letter in
             self.client.admin().dead_letters("t", Letters::ids([self.id().to_string()])).await.unwrap_or_default()
         {
-            self.model(|model| model.run(std::str::from_utf8(&letter.body).unwrap()).note(Event::Reject));
+            self.model(|model| model.run(std::str::from_utf8(&letter.body).unwrap(), true).note(Event::Reject));
         }
     }
 

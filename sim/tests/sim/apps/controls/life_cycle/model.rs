@@ -109,8 +109,10 @@ impl Model {
         self.runs.last_mut().unwrap()
     }
 
-    pub(super) fn run(&mut self, label: &str) -> &mut Run {
-        self.runs.iter_mut().rfind(|run| run.label == label).unwrap()
+    /// The run that a send has begun, or else the last with its label.
+    pub(super) fn run(&mut self, label: &str, is_replay: bool) -> &mut Run {
+        let mut runs = self.runs.iter_mut().filter(|run| run.label == label);
+        if is_replay { runs.next_back() } else { runs.next() }.unwrap()
     }
 
     /// The last replay may have begun no run, so the status may still be that of the one before.
@@ -128,10 +130,11 @@ impl Model {
         self.runs.iter_mut().for_each(|run| _ = run.cancelled_ms.get_or_insert(now_ms));
     }
 
-    /// Checks that a status is one of the latest run.
-    pub(super) fn check(&self, status: &JobStatus, has_name: bool, now_ms: u64) {
+    /// Checks that a status is one of the latest run. After `has_resent`, a failover may have lost a dead letter with its
+    /// replay, and the first run is in the partition again.
+    pub(super) fn check(&self, status: &JobStatus, has_name: bool, has_resent: bool, now_ms: u64) {
         let run = self.runs.last().unwrap();
-        let is_in_partition = status.state == Unknown && !has_name && self.runs.len() == 1;
+        let is_in_partition = status.state == Unknown && !has_name && (self.runs.len() == 1 || has_resent);
         let state = if is_in_partition { Waiting } else { status.state };
         let text = status.result.as_deref().or(status.error.as_deref().map(str::as_bytes));
         let is_its = text.map_or(!matches!(state, Done | Dead), |text| text == run.label.as_bytes());

@@ -3,7 +3,7 @@
 //! They are the ready brokers with the highest rendezvous weights for the name. A grant needs both, and they are asked in
 //! order. Two views of the fleet that differ by one broker share a record broker, which therefore sees every grant.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -21,6 +21,9 @@ pub(in crate::driver) const DISCOVERY: Duration = Duration::from_millis(1_200);
 /// How long a store that has become unavailable still counts as a record broker, while others are ready.
 const MISSED: Duration = Duration::from_secs(15);
 
+/// How many former brokers are remembered.
+const FORMER: usize = 64;
+
 /// Up to two brokers, first choice first.
 pub(crate) type Pair = SmallVec<[BrokerId; 2]>;
 
@@ -29,6 +32,8 @@ pub(crate) type Pair = SmallVec<[BrokerId; 2]>;
 pub(super) struct RecordBrokers {
     /// The hash of each store id, and its broker.
     stores: Vec<(u64, BrokerId)>,
+    /// The last entries that have left `stores`. A running job can be from the old primary of a failover.
+    former: VecDeque<(u64, BrokerId)>,
     /// The stores that were ready earlier, and until when they count.
     missing: BTreeMap<u64, Mono>,
     /// From when the client's view of the fleet is complete enough to choose a pair. `None` while brokers are connecting.
@@ -43,10 +48,13 @@ impl RecordBrokers {
         // Processes stop reading a departed broker at different times, and new ones never learn of it.
         let brokers = ready(ready(false).next().is_none());
         self.missing.extend(self.stores.iter().map(|(store, _)| (*store, Mono::NEVER)));
+        let before = core::mem::take(&mut self.stores);
         self.stores = brokers.map(|broker| (engine.store_hash(&broker), broker.id)).collect();
         // Two primaries of one store are one broker.
         self.stores.sort_unstable();
         self.stores.dedup_by_key(|(store, _)| *store);
+        before.into_iter().filter(|of| !self.stores.contains(of)).for_each(|of| self.former.push_front(of));
+        self.former.truncate(FORMER);
         self.missing.retain(|store, until| now < *until && self.stores.iter().all(|(ready, _)| ready != store));
         for until in self.missing.values_mut() {
             *until = if self.stores.is_empty() { Mono::NEVER } else { (now + MISSED).min(*until) };
@@ -91,12 +99,22 @@ impl RecordBrokers {
 
     /// The broker that follows `broker` in a ring of all ready ones.
     pub(super) fn next_to(&self, broker: BrokerId) -> Option<BrokerId> {
-        let at = self.stores.iter().position(|(_, of)| *of == broker)?;
-        self.stores.get((at + 1) % self.stores.len()).map(|(_, next)| *next).filter(|next| *next != broker)
+        let at = self.position(broker)?;
+        self.stores.get((at + 1) % self.stores.len()).map(|(_, next)| *next).filter(|_| self.stores.len() > 1)
     }
 
-    /// `broker` if it is ready, and otherwise any other.
+    /// `broker` if it is ready, or else the one that now has its store and gets its settlements, or else any other.
     pub(super) fn or_other(&self, engine: &Engine, broker: BrokerId) -> Option<BrokerId> {
-        if engine.is_ready(broker) { Some(broker) } else { self.stores.first().map(|(_, broker)| *broker) }
+        if engine.is_ready(broker) {
+            Some(broker)
+        } else {
+            self.stores.get(self.position(broker).unwrap_or(0)).map(|(_, broker)| *broker)
+        }
+    }
+
+    /// Where the store that `broker` has or had is in `stores`.
+    fn position(&self, broker: BrokerId) -> Option<usize> {
+        let (store, _) = self.stores.iter().chain(&self.former).find(|(_, of)| *of == broker)?;
+        self.stores.iter().position(|(of, _)| of == store)
     }
 }

@@ -65,8 +65,10 @@ pub(super) struct History {
     /// The name of each process.
     names: Vec<String>,
     messages: Vec<Message>,
-    /// Messages by kind of store, name and id.
-    ids: BTreeMap<(Store, String, String), usize>,
+    /// Messages by kind of store, name and id. A unique name has one for each body that was sent with it.
+    ids: BTreeMap<(Store, String, String), Vec<usize>>,
+    /// The messages that a group has dead-lettered, each with the fields that state its run.
+    deaths: BTreeSet<(usize, [Option<String>; 3])>,
     /// Messages by server, stream and entry id.
     entries: BTreeMap<(u32, Bytes, StreamId), usize>,
     /// The contents of each store in order of arrival, without duplicates.
@@ -162,8 +164,11 @@ impl History {
             let letters = self.stores.entry((Store::DeadLetters, topic.to_string())).or_default();
             let same = |other: &Sent| (other.id(), other.group()) == (sent.id(), sent.group());
             let reason = format!("because of {:?}", sent.reason().unwrap_or_default());
+            let death = ["dead-group", "flota-run", "dead-replay"].map(|name| sent.field_str(name).map(String::from));
             if !letters.iter().any(same) {
                 letters.push(sent);
+            }
+            if self.deaths.insert((message, death)) {
                 self.record(origin, message, Mark::Dead, "dead-letters", &reason);
             }
             return Some(message);
@@ -202,19 +207,23 @@ impl History {
     fn message(&mut self, store: Store, name: &str, sent: &Sent) -> usize {
         let next = self.messages.len();
         let id = sent.field_str("id").map_or_else(|| next.to_string(), str::to_string);
-        let message = *self.ids.entry((store, name.to_string(), id)).or_insert(next);
-        if message == next {
-            self.messages.push(Message {
-                sent: sent.clone(),
-                holders: BTreeMap::new(),
-                waits_on: None,
-                copies: 0,
-                is_repeated: false,
-                has_failed: false,
-            });
+        let known = self.ids.entry((store, name.to_string(), id)).or_default();
+        if let Some(message) = known.iter().rfind(|message| self.messages[**message].sent.body() == sent.body()) {
+            return *message;
+        }
+        if known.is_empty() {
             self.stores.entry((store, name.to_string())).or_default().push(sent.clone());
         }
-        message
+        known.push(next);
+        self.messages.push(Message {
+            sent: sent.clone(),
+            holders: BTreeMap::new(),
+            waits_on: None,
+            copies: 0,
+            is_repeated: false,
+            has_failed: false,
+        });
+        next
     }
 
     fn record(&mut self, origin: Origin, message: usize, mark: Mark, verb: &str, rest: &str) {

@@ -1,6 +1,6 @@
 //! Which messages a report shows if the assertion names none.
 
-use flota_core::driver::app::{Client, HandlerResult, Job};
+use flota_core::driver::app::{Client, HandlerResult, Job, Message, Reject};
 use flota_sim::apps::{Apps, Env, check};
 use tokio::time::sleep;
 
@@ -106,4 +106,22 @@ fn a_message_that_a_paused_worker_receives_is_shown() {
 fn without_a_fault_no_message_is_singled_out() {
     let report = report("2 are wrong", async |client, _| Ok(send_orders(client, 3).await?));
     assert!(report.contains("history: all messages") && report.contains("`order 0`"), "{report}");
+}
+
+#[test]
+fn each_send_of_a_name_is_shown_with_its_own_body() {
+    let worker = async |client: Client, _| {
+        client.topic("t").group("g").run(async |_: Job| Err::<(), _>(Reject::new("bad"))).await
+    };
+    let apps = Apps::new(1).service("worker", 1, worker).test(async |client, env| {
+        for body in ["monday", "tuesday"] {
+            client.topic("t").send(Message::new(body).unique("report")).await?;
+            env.settle().await;
+        }
+        Err(format!("ids: {}", env.sent("t").len()).into())
+    });
+    let failure = apps.run().unwrap_err().to_string();
+    for line in ["ids: 1", "dead-letters `monday`", "dead-letters `tuesday`"] {
+        assert!(failure.contains(line), "{failure}");
+    }
 }

@@ -1,10 +1,8 @@
 //! Recurring jobs: any number of schedulers send each tick once, without a leader.
-//!
-//! The schedule's [record pair](super::pair) stores the last tick that was sent. A scheduler claims the next tick on both
-//! brokers, sends its message, and then raises the last tick. The others keep checking until then, or until the claim expires.
 
 #![allow(clippy::disallowed_types, reason = "applications get the time of a tick; no clock is read")]
 
+mod scheduler;
 mod ticks;
 
 use alloc::boxed::Box;
@@ -12,47 +10,21 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
-use core::future::{pending, poll_fn, ready};
-use core::pin::{Pin, pin};
+use core::future::{pending, ready};
+use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 use std::time::SystemTime;
 
-use self::ticks::{Overlap, Step, Ticks};
-use super::gates::Request;
-use super::pair::Pair;
+use self::scheduler::drive;
 use super::schedule::time_of;
-use super::script::{Fault, Lua, numbers, word};
 use super::{InvalidSetting, Schedule};
 use crate::diagnostic::Diagnostic;
+use crate::driver::client::Error;
 use crate::driver::client::verdict::describe;
-use crate::driver::client::{BrokerInfo, Client, Error, Stopped};
-use crate::driver::message::{self, Completion};
-use crate::driver::{Stopper, Stopping, Topic, admin};
-use crate::key;
-use crate::mutant::Mutant;
+use crate::driver::{Stopper, Stopping, Topic};
 use crate::name::{MessageId, is_name};
-use crate::topic::run::Run;
 use crate::topic::{BadName, Message};
-
-static RECUR: Lua = Lua::new(include_str!("scripts/recur.lua"));
-
-const CLAIM: Duration = Duration::from_secs(10);
-const CLAIM_RENEWAL: Duration = Duration::from_secs(3);
-/// How long a record outlives its last scheduler.
-const RECORD: Duration = Duration::from_secs(30 * 86_400);
-/// The longest time between two writes of the record, which show that a scheduler runs.
-const HEARTBEAT: Duration = Duration::from_secs(5);
-/// The pause while another scheduler has the claim, and after a failure.
-const POLL: Duration = Duration::from_millis(200);
-/// How long a new scheduler leaves overdue ticks to a running one, which would send all of them.
-const CATCH_UP_DELAY: Duration = Duration::from_millis(500);
-/// How long the application may take to build a message. One that hangs would keep the claim from every other scheduler.
-const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest pause after it has failed to. The claim expires sooner, so that another scheduler can try.
-const BUILD_PAUSE: Duration = Duration::from_secs(15);
-/// The shortest time between two warnings about failures.
-const WARNING_PAUSE_MS: u64 = 60_000;
 
 /// A job that is sent at every tick of a [`Schedule`]. Created by [`Topic::recur`].
 ///
@@ -147,7 +119,7 @@ impl Recurring {
         signal: impl Future,
         mut message: impl FnMut(SystemTime) -> M,
     ) -> Result<(), Error> {
-        self.drive(signal, move |tick| ready(Ok(message(tick).into()))).await
+        drive(self, signal, move |tick| ready(Ok(message(tick).into()))).await
     }
 
     /// Like [`run`](Self::run), but `message` can await and fail, and the returned future can be spawned or given to a
@@ -176,33 +148,7 @@ impl Recurring {
             let built = message(tick);
             async { built.await.map(Into::into).map_err(|error| describe(&error)) }
         };
-        RecurringRun { run: Box::pin(async move { job.drive(stopping, build).await }), stopper }
-    }
-
-    async fn drive<F>(&self, signal: impl Future, mut build: impl FnMut(SystemTime) -> F) -> Result<(), Error>
-    where
-        F: Future<Output = Result<Message, String>>,
-    {
-        self.topic.spec()?;
-        let mut signal = pin!(signal);
-        let Some(scheduler) = unless(signal.as_mut(), Scheduler::start(self)).await else { return Ok(()) };
-        let mut scheduler = scheduler?;
-        loop {
-            let Some(tick) = unless(signal.as_mut(), self.topic.client().polling(scheduler.next_due())).await else {
-                return Ok(());
-            };
-            let (tick, mut pause) = (tick?, POLL);
-            if scheduler.claim(tick).await? {
-                match scheduler.build(tick, build(time_of(tick))).await? {
-                    Some(message) => scheduler.send(tick, message).await?,
-                    None => pause = scheduler.build_pause,
-                }
-            }
-            if scheduler.ticks.last() < tick && unless(signal.as_mut(), scheduler.client().sleep(pause)).await.is_none()
-            {
-                return Ok(());
-            }
-        }
+        RecurringRun { run: Box::pin(async move { drive(&job, stopping, build).await }), stopper }
     }
 
     /// Reports how the schedule is understood, so that a mistake shows before its first tick.
@@ -257,234 +203,6 @@ impl fmt::Debug for RecurringRun<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RecurringRun").finish_non_exhaustive()
     }
-}
-
-/// The output of `work`, or `None` if `signal` completes first.
-async fn unless<T>(mut signal: Pin<&mut impl Future>, work: impl Future<Output = T>) -> Option<T> {
-    let mut work = pin!(work);
-    poll_fn(|cx| if signal.as_mut().poll(cx).is_ready() { Poll::Ready(None) } else { work.as_mut().poll(cx).map(Some) })
-        .await
-}
-
-/// One process's part in a schedule. Times are Unix milliseconds.
-struct Scheduler<'a> {
-    job: &'a Recurring,
-    /// The schedule's name in the index.
-    member: String,
-    id: u64,
-    ticks: Ticks<'a>,
-    /// The pause after the application has failed to build a message.
-    build_pause: Duration,
-    next_warning: u64,
-}
-
-impl<'a> Scheduler<'a> {
-    async fn start(job: &'a Recurring) -> Result<Self, Error> {
-        let member = format!("{}:{}", job.topic.name(), job.name);
-        let now = wall(job.topic.client()).await?;
-        job.report_start(now);
-        let ticks = Ticks::new(&job.schedule, job.catch_up, now);
-        let mut scheduler = Self { job, member, id: 0, ticks, build_pause: POLL, next_warning: 0 };
-        // The pair may have changed while no scheduler ran.
-        let (records, broker_ms) = loop {
-            match admin::read_schedule(scheduler.client(), &key::schedule(&scheduler.member)).await {
-                Ok(found) => break found,
-                Err(Error::Stopped) => return Err(Error::Stopped),
-                Err(error) => scheduler.warn(&error).await?,
-            }
-            scheduler.client().sleep(POLL).await?;
-        };
-        scheduler.id = scheduler.pair().await?.1;
-        let past = scheduler.ticks.resume(&records, broker_ms);
-        if let Some(tick) = past {
-            let message = format!("{} has changed, and does not catch up on {}", job.title(), text(tick));
-            scheduler.client().report(Diagnostic::info("schedule_changed", message));
-        }
-        if past.is_some() || scheduler.ticks.is_behind() {
-            scheduler.client().sleep(CATCH_UP_DELAY).await?;
-        }
-        Ok(scheduler)
-    }
-
-    fn client(&self) -> &'a Client {
-        self.job.topic.client()
-    }
-
-    /// The record pair, and a random number.
-    async fn pair(&self) -> Result<(Pair, u64), Stopped> {
-        let request = |ticket| message::Message::Control(Request::Pair(self.member.as_str().into(), ticket).into());
-        match self.client().inbox().push_with_ticket(request).await {
-            Ok(Completion::Pair(pair)) => Ok(*pair),
-            _ => Err(Stopped),
-        }
-    }
-
-    /// Exchanges the last tick with the pair, and claims `tick` unless it is 0. Returns the time and whether this scheduler
-    /// has the claim, or `None` if the pair cannot decide.
-    async fn write(&mut self, tick: u64) -> Result<Option<(u64, bool)>, Stopped> {
-        let keys = [key::schedule(&self.member), key::SCHEDULES.into()];
-        let (mut broker_ms, mut has_claim) = (None, tick > 0);
-        for broker in self.pair().await?.0 {
-            let (last, next, sent) =
-                (self.ticks.last(), self.ticks.upcoming().unwrap_or(0), self.ticks.sent().unwrap_or(0));
-            let [claim, record] = [CLAIM, RECORD].map(|time| time.as_millis() as u64);
-            let args = [last, next, if has_claim { tick } else { 0 }, self.id, claim, record, sent].map(word);
-            let args = args.into_iter().chain([self.job.schedule.identity().into()]);
-            let call = RECUR.call(&keys, [word(&self.member)].into_iter().chain(args));
-            let request = |ticket| message::Message::Control(Request::Script(broker, call, ticket).into());
-            let Ok(Completion::Script(result)) = self.client().inbox().push_with_ticket(request).await else {
-                return Err(Stopped);
-            };
-            match result.map(|reply| numbers(&reply)).as_deref() {
-                Ok(&[last, now, claimed, sent]) => {
-                    self.ticks.finish(last);
-                    self.ticks.begin(sent);
-                    broker_ms = broker_ms.max(Some(now));
-                    has_claim &= claimed == 1;
-                }
-                // The other broker decides alone.
-                Err(Fault::Refused(refused)) => {
-                    self.warn(&Error::Op(crate::op::OpError::Refused(refused.clone()))).await?
-                }
-                _ => return Ok(None),
-            }
-        }
-        let wall = wall(self.client()).await?;
-        Ok(broker_ms.map(|broker_ms| (wall.min(broker_ms), has_claim)))
-    }
-
-    /// Waits for the next tick to send, and keeps the record current meanwhile.
-    async fn next_due(&mut self) -> Result<u64, Stopped> {
-        loop {
-            let ready = |fleet: &[BrokerInfo]| fleet.iter().filter(|of| of.ready).map(|of| of.id).collect::<Pair>();
-            let before = ready(&self.client().fleet());
-            let pause = match self.write(0).await?.map(|(now, _)| self.ticks.step(now)) {
-                Some(Step::Claim(tick)) => return Ok(tick),
-                Some(Step::Wait(time)) => time,
-                Some(Step::Missed(ticks)) => {
-                    let (title, first, last) = (self.job.title(), text(*ticks.start()), text(*ticks.end()));
-                    let message = format!("{title} skips its missed ticks from {first} to {last}");
-                    self.client().report(Diagnostic::warning("ticks_skipped", message).with_remedy(
-                        "only the latest missed tick is sent, within the catch-up time; run more schedulers to miss none",
-                    ));
-                    continue;
-                }
-                None => POLL,
-            };
-            let changed = pin!(self.client().until(|fleet| ready(fleet) != before));
-            unless(changed, self.client().poll_pause(HEARTBEAT, pause)).await.transpose()?;
-        }
-    }
-
-    /// Claims a tick, and skips it if it must not overlap the previous one. Returns whether to send it now.
-    async fn claim(&mut self, tick: u64) -> Result<bool, Stopped> {
-        let job = self.job;
-        if self.client().admin().is_mutant(Mutant::TickUnclaimed) {
-            return Ok(true);
-        }
-        let Some((now, true)) = self.write(tick).await? else { return Ok(false) };
-        let Some(previous) = self.ticks.sent().filter(|_| !job.may_overlap) else { return Ok(true) };
-        let admin = self.client().admin().allow_partial();
-        let lookup = Box::pin(admin.job(job.topic.name(), job.message_id(previous), None));
-        let found = self.keeping_claim(tick, lookup).await?;
-        let (title, time, previous) = (job.title(), text(tick), text(previous));
-        match self.ticks.overlap(tick, found.as_deref().ok(), now) {
-            Overlap::Send => return Ok(true),
-            Overlap::LookAgain => return Ok(false),
-            Overlap::SendUnchecked => {
-                let cause = found.as_ref().map_or_else(ToString::to_string, |_| "a broker is unavailable".into());
-                let message = format!("{title} sends the tick {time}, although {previous} may be unfinished: {cause}");
-                let remedy = "restore the broker; a concurrency limit of 1 keeps the runs apart meanwhile";
-                self.client().report(Diagnostic::warning("overlap_unchecked", message).with_remedy(remedy));
-                return Ok(true);
-            }
-            Overlap::Skip(status) => {
-                let (state, group) = (status.state, status.group.escape_debug());
-                let place =
-                    if status.group.is_empty() { "for a first consumer".into() } else { format!("in group {group}") };
-                let message = format!("{title} skips the tick {time}, because {previous} is {state} {place}");
-                let remedy = "if this continues, check the group's consumers, or delete the group if it is unused";
-                self.client().report(Diagnostic::warning("tick_overlaps", message).with_remedy(remedy));
-            }
-            Overlap::AlreadySent => {}
-        }
-        self.finish(tick).await.map(|()| false)
-    }
-
-    /// Awaits the application's message for a claimed tick. Returns `None` after it has reported a failure.
-    async fn build(
-        &mut self,
-        tick: u64,
-        message: impl Future<Output = Result<Message, String>>,
-    ) -> Result<Option<Message>, Stopped> {
-        let (mut message, mut timeout) = (pin!(message), pin!(self.client().sleep(BUILD_TIMEOUT)));
-        let in_time = poll_fn(|cx| match message.as_mut().poll(cx) {
-            Poll::Pending => timeout.as_mut().poll(cx).map(|_| Err(format!("timeout after {BUILD_TIMEOUT:?}"))),
-            built @ Poll::Ready(_) => built,
-        });
-        let built = self.keeping_claim(tick, in_time).await?;
-        self.build_pause = if built.is_ok() { POLL } else { BUILD_PAUSE.min(self.build_pause * 2) };
-        if let Err(why) = &built {
-            self.warn(&format!("building the message for {} failed: {why}", text(tick))).await?;
-        }
-        Ok(built.ok())
-    }
-
-    /// Sends the message of a claimed tick and records it. If the send should be repeated, the tick stays due.
-    async fn send(&mut self, tick: u64, message: Message) -> Result<(), Error> {
-        let job = self.job;
-        self.ticks.begin(tick);
-        if !job.may_overlap {
-            // If this process dies after the send, the next scheduler must know which message to look for.
-            self.write(tick).await?;
-        }
-        let message = message.id(job.message_id(tick)).header("flota-tick", text(tick));
-        match self.keeping_claim(tick, job.topic.clone().in_run(Run(tick * 1_000)).send(message)).await? {
-            Ok(_) => Ok(self.finish(tick).await?),
-            Err(error @ Error::Op(_)) => Ok(self.warn(&error).await?),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Awaits `work`, and renews the claim of `tick` meanwhile.
-    async fn keeping_claim<T>(&mut self, tick: u64, work: impl Future<Output = T>) -> Result<T, Stopped> {
-        let mut work = pin!(work);
-        let mut renew = Box::pin(async {
-            loop {
-                self.client().sleep(CLAIM_RENEWAL).await?;
-                self.write(tick).await?;
-            }
-        });
-        poll_fn(|cx| match work.as_mut().poll(cx) {
-            Poll::Ready(output) => Poll::Ready(Ok(output)),
-            Poll::Pending => renew.as_mut().poll(cx),
-        })
-        .await
-    }
-
-    /// Records that a tick was sent or skipped, at once, because the scheduler may be about to stop.
-    async fn finish(&mut self, tick: u64) -> Result<(), Stopped> {
-        self.ticks.finish(tick);
-        if self.write(0).await?.is_none() {
-            self.write(0).await?;
-        }
-        Ok(())
-    }
-
-    async fn warn(&mut self, error: &impl fmt::Display) -> Result<(), Stopped> {
-        let now = wall(self.client()).await?;
-        if self.next_warning <= now {
-            self.next_warning = now + WARNING_PAUSE_MS;
-            let message = format!("cannot run {}: {error}", self.job.title());
-            self.client()
-                .report(Diagnostic::warning("recur_failed", message).with_remedy("the scheduler keeps trying"));
-        }
-        Ok(())
-    }
-}
-
-async fn wall(client: &Client) -> Result<u64, Stopped> {
-    Ok(client.now().await?.wall.0.max(0).unsigned_abs())
 }
 
 /// A tick in RFC 3339, with milliseconds only if it has any.

@@ -165,6 +165,9 @@ impl DeadLetterPages {
 ///
 /// The caller drives it with [`step`](Self::step), and so sets the pace and can report progress. Dropping it stops the
 /// operation; completed steps stay in effect.
+///
+/// If a primary has lost all its replicas, the client's first sweep waits 2.5 s for a successor. A later failover can undo
+/// the last steps, whose messages are then dead letters again.
 #[derive(Debug)]
 pub struct Sweep {
     search: Search,

@@ -179,6 +179,9 @@ impl Search {
 
     /// The number of dead letters, ignoring the filter. Must be called before the first page.
     pub(super) async fn count(&mut self) -> Result<u64, Error> {
+        if self.access == Access::Change && self.scope().await?.await_failovers(1).await? {
+            self.scope = None;
+        }
         let stream = &key::dead_letters(&self.topic);
         let lengths = self.scope().await?.each(|broker| async move { broker.length(stream).await }).await?;
         Ok(lengths.into_iter().fold(0, u64::saturating_add))

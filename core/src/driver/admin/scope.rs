@@ -11,7 +11,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use core::task::Poll;
 use core::time::Duration;
 
-use super::drain::Replicas;
+use super::drain::{PROMOTION_NOTICE_MS, Replicas};
 use super::roster::Roster;
 use super::{Admin, Broker};
 use crate::config::Endpoint;
@@ -44,7 +44,7 @@ pub(in crate::driver) struct Shared {
     pub(super) has_awaited_roster: AtomicBool,
     /// The roster, and when the lookup of a job has read it.
     pub(super) roster: Mutex<Option<(Mono, Arc<Roster>)>>,
-    /// The primaries that had lost their replicas, and whose failover a cancellation has already awaited.
+    /// The primaries that had lost their replicas, and whose failover a call has already awaited.
     pub(super) unreplicated: Mutex<Vec<Replicas>>,
     /// Brokers whose current outage has been reported, so that polling does not repeat the warning.
     reported: Mutex<BTreeSet<BrokerId>>,
@@ -250,6 +250,21 @@ impl Scope {
         let now = client.now().await?.mono;
         let left = client.view().stores.lock().incomplete_for(now);
         if left.is_zero() { Ok(()) } else { Ok(client.sleep(left).await?) }
+    }
+
+    /// Waits for the new primaries if `least` brokers, or all, may be failing over and would discard a change. Returns whether
+    /// it has waited, in which case the caller needs a new scope.
+    pub(super) async fn await_failovers(&mut self, least: usize) -> Result<bool, Error> {
+        let mut lost =
+            self.each(|broker| async move { Replicas::of(&broker, Some(Replicas::default())).await }).await?;
+        lost.retain(|replicas| replicas.has_lost_all());
+        let awaited = &self.admin.client.admin_shared().unreplicated;
+        if lost.len() < self.brokers.len().min(least) || *awaited.lock() == lost {
+            return Ok(false);
+        }
+        self.admin.client.sleep(Duration::from_millis(PROMOTION_NOTICE_MS)).await?;
+        *awaited.lock() = lost;
+        Ok(true)
     }
 
     /// Fails if a broker was missed. For changes that services do not propagate to a returning broker.

@@ -4,14 +4,12 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::TrackedState;
 use super::life_cycle::{Dedupe, Place};
 use super::search::{Retries, Subject};
 use crate::diagnostic::Diagnostic;
 use crate::driver::Topic;
-use crate::driver::admin::drain::{PROMOTION_NOTICE_MS, Replicas};
 use crate::driver::admin::{Access, Admin, Broker, Scope, check, lua, parse, word};
 use crate::driver::client::Error;
 use crate::driver::controls::EXPIRING;
@@ -118,7 +116,8 @@ impl Admin {
         };
         let removed: u64 = scope.each(cancel).await?.into_iter().sum();
         let mut covered = scope.require_all();
-        if self.await_failovers(&mut scope).await? {
+        // A consumer asks two brokers for marks, so one failover loses none.
+        if scope.await_failovers(2).await? {
             let mark = |broker: Broker| async move { broker.read(call.command(false), parse::any).await };
             scope = self.scope(Access::Change).await?;
             scope.each(mark).await?;
@@ -138,21 +137,6 @@ impl Admin {
         }
         let is_ignored = !untracked.is_empty() && open.groups.is_subset(&scope.ignoring(topic).await?);
         covered.map(|()| if is_ignored { Cancellation::Untracked } else { Cancellation::Marked })
-    }
-
-    /// Waits for the new primaries if failovers in progress can lose a mark on all brokers that a consumer asks. Returns
-    /// whether it has waited.
-    async fn await_failovers(&self, scope: &mut Scope) -> Result<bool, Error> {
-        let mut lost =
-            scope.each(|broker| async move { Replicas::of(&broker, Some(Replicas::default())).await }).await?;
-        lost.retain(|replicas| replicas.has_lost_all());
-        let awaited = &self.client.admin_shared().unreplicated;
-        if lost.len() < scope.brokers().len().min(2) || *awaited.lock() == lost {
-            return Ok(false);
-        }
-        self.client.sleep(Duration::from_millis(PROMOTION_NOTICE_MS)).await?;
-        *awaited.lock() = lost;
-        Ok(true)
     }
 }
 

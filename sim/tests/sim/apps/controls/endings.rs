@@ -1,6 +1,7 @@
 //! Each way in which a run ends or waits, and the timeout of a wait.
 
 use flota_core::driver::app::TrackedState::*;
+use flota_core::driver::app::admin::{Letters, Position};
 use flota_core::driver::app::{Client, Group, HandlerResult, Job, Limit, Message, Order, Reject};
 use flota_sim::apps::{Apps, Env};
 use tokio::time::{Instant, sleep};
@@ -205,7 +206,7 @@ fn a_reset_ends_the_runs_that_it_skips_and_an_ending_does_not_outlive_a_later_ru
         sleep(SECOND).await;
         let named = send().await;
         sleep(SECOND).await;
-        client.admin().reset_group("t", "g", flota_core::driver::app::admin::Position::Now, true).await?;
+        client.admin().reset_group("t", "g", Position::Now, true).await?;
         assert_eq!([group.status(snoozed).await?.state, group.status(named).await?.state], [Cancelled; 2]);
         assert_eq!(group.wait(send().await, HOUR).await?.state, Done);
         sleep(21 * SECOND).await;
@@ -230,4 +231,23 @@ fn a_cancellation_survives_the_failover_of_every_broker() {
         });
         apps.run().unwrap();
     }
+}
+
+#[test]
+fn a_replay_during_a_failover_is_not_undone() {
+    let worker = async |client: Client, _| {
+        client.topic("t").group("g").track(HOUR).run(async |_: Job| Err::<(), _>(Reject::new("bad"))).await
+    };
+    let apps = Apps::new(1).brokers(1).replicas().service("worker", 1, worker).test(async |client, env| {
+        let id = client.topic("t").send("x").await?.id;
+        sleep(5 * SECOND + SECOND / 10).await;
+        env.kill("worker", 0, HOUR);
+        env.fail_over(0);
+        sleep(SECOND / 100).await;
+        assert_eq!(client.admin().replay("t", Letters::all()).await?.done, 1);
+        sleep(15 * SECOND).await;
+        assert_eq!(client.topic("t").group("g").status(id).await?.state, Waiting);
+        Ok(())
+    });
+    apps.run().unwrap();
 }

@@ -226,9 +226,8 @@ impl<'a> User<'a> {
         if status.state == TrackedState::Dead {
             self.note_lost_replays().await;
         }
-        let has_resent = self.client.send_report().await.unwrap().repeated() > 0;
         if !status.is_partial {
-            self.model(|model| model.check(status, self.has_name(), has_resent, now_ms(self.env)));
+            self.model(|model| model.check(status, self.has_name(), now_ms(self.env)));
         }
     }
 

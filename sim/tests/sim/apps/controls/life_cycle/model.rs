@@ -130,11 +130,10 @@ impl Model {
         self.runs.iter_mut().for_each(|run| _ = run.cancelled_ms.get_or_insert(now_ms));
     }
 
-    /// Checks that a status is one of the latest run. After `has_resent`, a failover may have lost a dead letter with its
-    /// replay, and the first run is in the partition again.
-    pub(super) fn check(&self, status: &JobStatus, has_name: bool, has_resent: bool, now_ms: u64) {
+    /// Checks that a status is one of the latest run.
+    pub(super) fn check(&self, status: &JobStatus, has_name: bool, now_ms: u64) {
         let run = self.runs.last().unwrap();
-        let is_in_partition = status.state == Unknown && !has_name && (self.runs.len() == 1 || has_resent);
+        let is_in_partition = status.state == Unknown && !has_name && self.runs.len() == 1;
         let state = if is_in_partition { Waiting } else { status.state };
         let text = status.result.as_deref().or(status.error.as_deref().map(str::as_bytes));
         let is_its = text.map_or(!matches!(state, Done | Dead), |text| text == run.label.as_bytes());

@@ -8,6 +8,7 @@ mod promotion;
 mod scale_in;
 mod sentinel;
 mod services;
+mod tracked;
 
 use std::net::SocketAddr;
 

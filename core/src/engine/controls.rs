@@ -6,9 +6,9 @@ use core::time::Duration;
 
 use super::{BrokerView, Engine};
 use crate::config::Endpoint;
-use crate::id::{BrokerId, DeliveryId, SubId};
+use crate::id::{BrokerId, DeliveryId, OpId, SubId};
 use crate::name::fnv1a;
-use crate::op::{Stale, Verdict};
+use crate::op::{Call, Stale, Verdict};
 use crate::output::Delivery;
 use crate::time::{Mono, Now};
 use crate::topic::run::Run;
@@ -87,6 +87,16 @@ impl Engine {
     /// With `keep`, a subscription delivers expired messages too, and records the jobs that its claims dead-letter.
     pub(crate) fn track(&mut self, sub: SubId, keep: Option<Duration>) {
         self.consumers.track(sub, keep);
+    }
+
+    /// Sends a call if its broker is ready. Like a settlement, it is still sent and awaited while the engine stops.
+    pub(crate) fn submit_with_settlements(&mut self, now: Now, call: Call) -> Option<OpId> {
+        self.is_ready(call.broker).then(|| {
+            self.with(now, |engine, _| {
+                let (producer, mut cx) = engine.lend_producer();
+                producer.send_call(call, &mut cx)
+            })
+        })
     }
 
     /// Acknowledges a cancelled job. It does not count as handled, so a later send of its name is no duplicate.

@@ -8,8 +8,9 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::Source;
+use super::final_records::FinalRecords;
 use super::io::{GateTag, Io, Tag};
-use super::tracking::{self, BATCH, FinalRecords, MAX_TEXT, REFRESH, Record};
+use super::tracking::{self, BATCH, MAX_TEXT, REFRESH, Record};
 use crate::diagnostic::Diagnostic;
 use crate::driver::message::{Decision, Queue};
 use crate::id::{BrokerId, DeliveryId};
@@ -232,14 +233,14 @@ impl Admitted {
                 let tag = || Tag::Gate(self.source.sub, GateTag::Refresh(deliveries.clone()));
                 tracking::ask_for_marks(&records, tag, io);
                 // Without a broker, the next refresh tries again.
-                let _ = tracking::write(records, |_| tag(), io);
+                tracking::write(&records, tag(), io);
             }
         }
     }
 
-    /// Forgets the jobs whose grace period has ended. The engine has released their messages.
-    pub(super) fn abandon(&mut self, records: &mut FinalRecords) {
-        for job in core::mem::take(&mut self.jobs).into_values() {
+    /// Records the unsettled jobs as released, because their grace period has ended.
+    pub(super) fn abandon(&self, records: &mut FinalRecords) {
+        for job in self.jobs.values() {
             job.record(&self.source, "retrying", Bytes::new()).into_iter().for_each(|record| records.push(record));
         }
     }

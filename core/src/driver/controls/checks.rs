@@ -6,10 +6,11 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Source;
+use super::final_records::FinalRecords;
 use super::io::{GateTag, Io, Tag};
 use super::script::{Fault, Response};
 use super::tokens::Tokens;
-use super::tracking::{self, FinalRecords, Record};
+use super::tracking::{self, Record};
 use super::waiting::{Waiting, set_counted};
 use crate::diagnostic::Diagnostic;
 use crate::id::{BrokerId, DeliveryId};
@@ -88,8 +89,9 @@ impl Checks {
             };
             let (tracked, records): (Vec<_>, Vec<_>) = messages.iter().filter_map(record).unzip();
             let has_second = tracking::ask_for_marks(&records, || Tag::Gate(source.sub, GateTag::Marks(number)), io);
-            let has_failed = tracking::write(records, |_| Tag::Gate(source.sub, GateTag::Start(number)), io).is_err();
-            let replies_due = counts + usize::from(has_second) + usize::from(!tracked.is_empty() && !has_failed);
+            let is_sent = tracking::write(&records, Tag::Gate(source.sub, GateTag::Start(number)), io).is_some();
+            let has_failed = !is_sent && !records.is_empty();
+            let replies_due = counts + usize::from(has_second) + usize::from(is_sent);
             self.open.insert(number, Check { messages, tracked, tokens_at, replies_due: replies_due + 1, has_failed });
             self.on_reply(number, out, io.now.mono);
         }

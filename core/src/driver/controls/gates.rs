@@ -5,12 +5,12 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::admitted::Note;
+use super::final_records::FinalRecords;
 use super::gate::Gate;
 use super::io::{Io, Reports, Tag};
 use super::pair::RecordBrokers;
 use super::pool::{Member, Slots};
 use super::script::{Calls, ScriptCall};
-use super::tracking::FinalRecords;
 use super::{Controlled, Source};
 use crate::diagnostic::Diagnostic;
 use crate::driver::inbox::{Completions, Ticket};
@@ -52,7 +52,7 @@ pub(in crate::driver) struct Gates {
 struct Shared {
     brokers: RecordBrokers,
     has_fleet_changed: bool,
-    calls: Calls<Tag>,
+    calls: Calls,
     rng: Rng,
     reports: Reports,
 }
@@ -146,6 +146,12 @@ impl Gates {
         self.gate(sub).into_iter().for_each(Gate::leave);
     }
 
+    /// Records the running jobs as released. A stopping engine disconnects before it reports the end of a subscription.
+    pub(in crate::driver) fn abandon_jobs(&mut self) {
+        self.gates.values_mut().for_each(|gate| gate.admitted().abandon(&mut self.records));
+        self.has_changed = true;
+    }
+
     pub(in crate::driver) fn remove(&mut self, sub: SubId) {
         self.ended.extend(self.gates.remove(&sub));
         self.has_changed = true;
@@ -226,7 +232,7 @@ impl Gates {
             self.pass(engine, now);
             let gates = self.gates.values().flat_map(Gate::deadlines);
             let pools = self.pools.iter().filter_map(Slots::opens_at);
-            let all = gates.chain(pools).chain(self.records.deadline()).chain(self.shared.brokers.known_at());
+            let all = gates.chain(pools).chain(self.shared.brokers.known_at());
             self.deadline = all.filter(|at| now.mono < *at && *at < Mono::NEVER).min();
         }
         self.shared.reports.take()

@@ -24,7 +24,7 @@ pub(super) enum Tag {
     /// A handle, which awaits the reply.
     Handle(Ticket),
     Gate(SubId, GateTag),
-    /// The final records of jobs, which outlive their subscription.
+    /// The final records of jobs, which outlive their subscription. Empty for a copy, which is not sent again.
     Records(Vec<Record>),
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Io<'a> {
     pub(super) brokers: &'a RecordBrokers,
     /// Whether record pairs may have changed since the last pass.
     pub(super) has_fleet_changed: bool,
-    pub(super) calls: &'a mut Calls<Tag>,
+    pub(super) calls: &'a mut Calls,
     pub(super) rng: &'a mut Rng,
     pub(super) reports: &'a mut Reports,
 }

@@ -5,6 +5,7 @@
 
 mod admitted;
 mod checks;
+mod final_records;
 mod gate;
 mod gates;
 mod io;

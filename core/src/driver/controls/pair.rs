@@ -103,13 +103,15 @@ impl RecordBrokers {
         self.stores.get((at + 1) % self.stores.len()).map(|(_, next)| *next).filter(|_| self.stores.len() > 1)
     }
 
-    /// `broker` if it is ready, or else the one that now has its store and gets its settlements, or else any other.
+    /// `broker` if it is ready, or else the ready one that now has its store and gets its settlements.
+    pub(super) fn with_store_of(&self, engine: &Engine, broker: BrokerId) -> Option<BrokerId> {
+        let if_ready = |broker| engine.is_ready(broker).then_some(broker);
+        if_ready(broker).or_else(|| if_ready(self.stores.get(self.position(broker)?)?.1))
+    }
+
+    /// The broker with the store of `broker`, or else any other.
     pub(super) fn or_other(&self, engine: &Engine, broker: BrokerId) -> Option<BrokerId> {
-        if engine.is_ready(broker) {
-            Some(broker)
-        } else {
-            self.stores.get(self.position(broker).unwrap_or(0)).map(|(_, broker)| *broker)
-        }
+        self.with_store_of(engine, broker).or_else(|| Some(self.stores.first()?.1))
     }
 
     /// Where the store that `broker` has or had is in `stores`.

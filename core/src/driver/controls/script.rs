@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 
+use super::io::Tag;
 use crate::command::Command;
 use crate::engine::Engine;
 use crate::id::{BrokerId, OpId};
@@ -87,30 +88,34 @@ pub(super) struct Response {
 }
 
 /// The scripts that await a reply, each with a tag that identifies its sender. They bypass the client's send backlog.
-pub(super) struct Calls<T> {
-    pending: BTreeMap<OpId, Pending<T>>,
-    finished: VecDeque<(T, Response)>,
+pub(super) struct Calls {
+    pending: BTreeMap<OpId, Pending>,
+    finished: VecDeque<(Tag, Response)>,
     /// The scripts that each broker has run. Others are sent as text, because a repeat after `NOSCRIPT` changes the order.
     loaded: BTreeSet<(BrokerId, &'static str)>,
 }
 
-struct Pending<T> {
-    tag: T,
+struct Pending {
+    tag: Tag,
     broker: BrokerId,
     sent: Mono,
     call: ScriptCall,
 }
 
-impl<T> Calls<T> {
+impl Calls {
     pub(super) fn new() -> Self {
         Self { pending: BTreeMap::new(), finished: VecDeque::new(), loaded: BTreeSet::new() }
     }
 
-    pub(super) fn send(&mut self, engine: &mut Engine, now: Now, broker: BrokerId, call: ScriptCall, tag: T) {
+    pub(super) fn send(&mut self, engine: &mut Engine, now: Now, broker: BrokerId, call: ScriptCall, tag: Tag) {
         let command = call.command(self.loaded.contains(&(broker, call.script.sha1())));
-        match engine.submit(now, Call { broker, command }) {
-            Ok(op) => drop(self.pending.insert(op, Pending { tag, broker, sent: now.mono, call })),
-            Err(_) => {
+        let op = match tag {
+            Tag::Records(_) => engine.submit_with_settlements(now, Call { broker, command }),
+            _ => engine.submit(now, Call { broker, command }).ok(),
+        };
+        match op {
+            Some(op) => drop(self.pending.insert(op, Pending { tag, broker, sent: now.mono, call })),
+            None => {
                 self.finished.push_back((tag, Response { broker, sent: now.mono, result: Err(Fault::Unavailable) }))
             }
         }
@@ -131,7 +136,10 @@ impl<T> Calls<T> {
                 self.loaded.retain(|(of, _)| *of != broker);
                 return self.send(engine, now, broker, call, tag);
             }
-            Err(OpError::Refused(refused)) => Err(Fault::Refused(refused)),
+            // After a transient error, the engine reports the broker as unavailable and waits for it.
+            Err(OpError::Refused(refused)) if !refused.error.class().is_transient() || engine.is_ready(broker) => {
+                Err(Fault::Refused(refused))
+            }
             _ => Err(Fault::Unavailable),
         };
         self.finished.push_back((tag, Response { broker, sent, result }));
@@ -142,7 +150,7 @@ impl<T> Calls<T> {
         self.loaded.clear();
     }
 
-    pub(super) fn next_finished(&mut self) -> Option<(T, Response)> {
+    pub(super) fn next_finished(&mut self) -> Option<(Tag, Response)> {
         self.finished.pop_front()
     }
 

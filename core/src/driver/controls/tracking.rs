@@ -13,7 +13,6 @@ use bytes::Bytes;
 
 use super::Source;
 use super::io::{Io, Tag};
-use super::limiter::RETRY;
 use super::script::{Fault, Lua, Response, ScriptCall, numbers, word};
 use crate::diagnostic::Diagnostic;
 use crate::id::{BrokerId, DeliveryId};
@@ -47,8 +46,6 @@ const QUICK: Duration = Duration::from_millis(500);
 pub(in crate::driver) const MAX_TEXT: usize = 64 << 10;
 /// The most records in one script.
 pub(super) const BATCH: usize = 256;
-/// The most final records with a result in one script, so that it stays below about 1 MiB.
-const BATCH_BYTES: usize = 1 << 20;
 
 /// One write of a job's record.
 pub(super) struct Record {
@@ -88,14 +85,16 @@ impl Record {
     }
 }
 
-/// Writes records of one subscription and one broker, which are all running or all final. Returns them if no broker is ready.
-pub(super) fn write(
-    records: Vec<Record>,
-    tag: impl FnOnce(Vec<Record>) -> Tag,
-    io: &mut Io<'_>,
-) -> Result<(), Vec<Record>> {
-    let Some(Record { source, broker, state, .. }) = records.first() else { return Ok(()) };
-    let Some(broker) = io.brokers.or_other(io.engine, *broker) else { return Err(records) };
+/// Writes records of one subscription and one broker. Returns the broker that gets them, if any is ready.
+pub(super) fn write(records: &[Record], tag: Tag, io: &mut Io<'_>) -> Option<BrokerId> {
+    let broker = io.brokers.or_other(io.engine, records.first()?.broker)?;
+    io.send(broker, write_call(records, io)?, tag);
+    Some(broker)
+}
+
+/// The call that stores records of one subscription, which are all running or all final. `None` if there are none.
+pub(super) fn write_call(records: &[Record], io: &Io<'_>) -> Option<ScriptCall> {
+    let Record { source, state, .. } = records.first()?;
     let mut keys = alloc::vec![key::cancel_marks(source.topic())];
     keys.extend(records.iter().map(|record| key::job(source.topic(), record.id)));
     let least = if matches!(*state, "starting" | "running") { RUNNING_LIFE } else { Duration::ZERO };
@@ -113,10 +112,9 @@ pub(super) fn write(
         }
         [last.1.clone(), text.clone()]
     });
-    let ceiling = io.engine.fleet_time(io.now.mono).ceiling();
-    let call = TRACK.call(&keys, [word(source.group()), word(ceiling), word(io.brokers.len())].into_iter().chain(jobs));
-    io.send(broker, call, tag(records));
-    Ok(())
+    let sent = io.engine.fleet_time(io.now.mono);
+    let args = [word(source.group()), word(sent.ceiling()), word(io.brokers.len()), word(sent)];
+    Some(TRACK.call(&keys, args.into_iter().chain(jobs)))
 }
 
 /// Asks a second broker for the cancel marks of `records`, because a failover can lose those of their own. Returns whether
@@ -182,79 +180,4 @@ pub(super) fn not_recorded(source: &Source, response: &Response) -> Diagnostic {
     };
     let message = format!("cannot record the jobs of group {} of {}: {cause}", source.group(), source.topic());
     Diagnostic::warning("job_not_recorded", message).with_remedy(remedy)
-}
-
-/// The final records of jobs. Each is sent before its job's settlement, and again if its reply is lost.
-#[derive(Default)]
-pub(super) struct FinalRecords {
-    queued: Vec<Record>,
-    /// They wait for a broker.
-    unsent: Vec<Record>,
-    retry_at: Option<Mono>,
-}
-
-impl FinalRecords {
-    pub(super) fn push(&mut self, record: Record) {
-        self.queued.push(record);
-    }
-
-    /// Acknowledges, reports and records a cancelled job that has not started.
-    pub(super) fn skip(&mut self, source: &Arc<Source>, delivery: &Delivery, io: &mut Io<'_>) {
-        let _ = io.engine.skip_cancelled(io.now, delivery.delivery, false);
-        if let Some(record) = Record::of(source, delivery, "cancelled") {
-            io.report(source.cancelled(record.id, "it is skipped"));
-            self.push(record);
-        }
-    }
-
-    /// Snoozes and records a job that has not started. Returns whether the consumer still had it.
-    pub(super) fn snooze(
-        &mut self,
-        source: &Arc<Source>,
-        delivery: &Delivery,
-        wait: Duration,
-        io: &mut Io<'_>,
-    ) -> bool {
-        let had_it = io.engine.snooze(io.now, delivery.delivery, wait, false).is_ok();
-        self.queued.extend(Record::of(source, delivery, "waiting").filter(|_| had_it).map(|of| Record { wait, ..of }));
-        had_it
-    }
-
-    pub(super) fn deadline(&self) -> Option<Mono> {
-        self.retry_at
-    }
-
-    pub(super) fn flush(&mut self, io: &mut Io<'_>) {
-        let is_due = self.retry_at.take_if(|at| *at <= io.now.mono).is_some();
-        let mut batches: BTreeMap<_, (Vec<Record>, usize)> = BTreeMap::new();
-        let mut full = Vec::new();
-        for record in self.unsent.drain(..if is_due { self.unsent.len() } else { 0 }).chain(self.queued.drain(..)) {
-            let (batch, bytes) = batches.entry((record.source.sub, record.broker)).or_default();
-            *bytes += record.text.len();
-            batch.push(record);
-            if batch.len() >= BATCH || *bytes >= BATCH_BYTES {
-                full.push(core::mem::take(batch));
-                *bytes = 0;
-            }
-        }
-        for batch in full.into_iter().chain(batches.into_values().map(|(batch, _)| batch)) {
-            if let Err(records) = write(batch, Tag::Records, io) {
-                self.keep(records, io.now.mono);
-            }
-        }
-    }
-
-    pub(super) fn on_response(&mut self, records: Vec<Record>, response: &Response, io: &mut Io<'_>) {
-        match (&response.result, records.first()) {
-            (Err(Fault::Unavailable), _) => self.keep(records, io.now.mono),
-            (_, Some(record)) => drop(cancelled(response, &record.source, io)),
-            (_, None) => {}
-        }
-    }
-
-    /// Keeps records for a later write, which cannot undo the end of a run.
-    fn keep(&mut self, records: Vec<Record>, now: Mono) {
-        self.unsent.extend(records);
-        self.retry_at = (!self.unsent.is_empty()).then(|| self.retry_at.unwrap_or(now + RETRY[0]));
-    }
 }

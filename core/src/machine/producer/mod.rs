@@ -281,10 +281,15 @@ impl Producer {
         if self.is_closed {
             return Err(Rejected { why: RejectReason::Stopping, given: Op::Call(call) });
         }
+        Ok(self.send_call(*call, cx))
+    }
+
+    /// Sends a call, even after [`close`](Self::close).
+    pub(crate) fn send_call(&mut self, call: Call, cx: &mut Cx<'_>) -> OpId {
         let op = self.ops.insert(Pending::Call(call.broker));
         cx.stats.ops += 1;
         cx.effect(Effect::Command { broker: call.broker, command: call.command, route: Route::Op(op) });
-        Ok(op)
+        op
     }
 
     /// Completes an operation immediately: as not sent if it was never written, and otherwise as ambiguous. A later

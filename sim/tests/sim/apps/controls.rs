@@ -4,6 +4,7 @@ mod endings;
 mod life_cycle;
 mod limits;
 mod pools;
+mod records;
 mod recurring;
 mod tracking;
 

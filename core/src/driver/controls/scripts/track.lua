@@ -1,8 +1,9 @@
 -- Writes job records, and finds the running jobs that were cancelled.
 -- Needs lib/namespace.lua, lib/memory.lua, lib/run.lua, lib/record.lua and lib/marks.lua.
 -- KEYS: the topic's cancel marks, then one record for each job.
--- ARGV: group, the ceiling of runs, the number of ready brokers; then for each job "RUN LIFETIME STATE ATTEMPT
--- PROGRESS", and its result or error. The lifetime is in ms. The state `starting` is stored as `running`.
+-- ARGV: group, the ceiling of runs, the number of ready brokers, the time of this call in microseconds; then for each
+-- job "RUN LIFETIME STATE ATTEMPT PROGRESS", and its result or error. The lifetime is in ms.
+-- The state `starting` is stored as `running`.
 -- `quick` is `done` for run 0, so soon after the start that the key's lifetime still suffices.
 -- Reply: {1 if the server had no memory for the records, else 0; then the position of each job that is cancelled}.
 local t = redis.call('TIME')
@@ -11,18 +12,18 @@ local group, ceiling = ARGV[1], tonumber(ARGV[2])
 local full = is_full()
 local may_write = not full or open_overdraft('jobs', 4194304)
 local has_marks = redis.call('EXISTS', KEYS[1]) == 1
-local are_new = string.find(ARGV[4], ' starting ') and redis.call('EXISTS', unpack(KEYS, 2)) == 0
+local are_new = string.find(ARGV[5], ' starting ') and redis.call('EXISTS', unpack(KEYS, 2)) == 0
 local STORED_AS = { starting = 'running', quick = 'done' }
 local reply, bytes, written = { may_write and 0 or 1 }, 0, {}
 local facts, run_text, run, lifetime, state, figures, usual_head, times
--- A dead run starts again after an older release's replay. A start that was sent before the end, a minute below the
--- ceiling, has been delayed on a lost connection.
-local function reopens(old) return old.state == 'dead' and ceiling / 1000 - 60000 > old.written - 100 end
+-- A dead run starts again after an older release's replay. A start that was sent before the end has been delayed on a
+-- lost connection.
+local function reopens(old) return old.state == 'dead' and ARGV[4] / 1000 > old.written - 100 end
 for job = 1, #KEYS - 1 do
-  local key, text = KEYS[job + 1], ARGV[2 * job + 3]
-  if facts ~= ARGV[2 * job + 2] then -- most jobs have those of the previous one
+  local key, text = KEYS[job + 1], ARGV[2 * job + 4]
+  if facts ~= ARGV[2 * job + 3] then -- most jobs have those of the previous one
     local previous = lifetime
-    facts = ARGV[2 * job + 2]
+    facts = ARGV[2 * job + 3]
     run_text, lifetime, state, figures = string.match(facts, '^(%d+) (%d+) (%a+)(.*)')
     run, usual_head = tonumber(run_text), (STORED_AS[state] or state) .. figures
     if lifetime ~= previous then times = record_times(now, now + lifetime, now) end
@@ -33,7 +34,7 @@ for job = 1, #KEYS - 1 do
     if state == 'starting' then head = 'cancelled' .. figures end
   end
   if may_write and state == 'quick' then
-    if redis.pcall('HSET', key, group, head .. times.text .. text) == 1 and redis.call('PTTL', key) < times.left then
+    if set_field(key, group, head .. times.text .. text) == 1 and redis.call('PTTL', key) < times.left then
       redis.call('PEXPIRE', key, times.ttl)
     end
     bytes = bytes + #key + #text + 170

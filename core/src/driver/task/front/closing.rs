@@ -117,6 +117,8 @@ impl Front {
         if let Stage::Batches { until, next } = stage {
             self.batches.retain(|ticket| !self.inbox.free_abandoned(*ticket));
             if until <= now.mono || self.batches.is_empty() {
+                self.gates.iter_mut().for_each(|gates| gates.abandon_jobs());
+                self.advance_gates(engine, now);
                 engine.shutdown_by(now, until);
                 stage = Stage::Engine;
             } else if next <= now.mono {

@@ -55,16 +55,6 @@ fn the_status_is_true_and_a_cancellation_hits_only_its_runs() {
 }
 
 #[test]
-fn a_final_record_follows_its_settlement_to_the_new_primary() {
-    random_jobs(57_004_871).run().unwrap();
-}
-
-#[test]
-fn a_start_that_a_partition_delays_does_not_reopen_an_ended_run() {
-    random_jobs(57_002_231).run().unwrap();
-}
-
-#[test]
 #[cfg(feature = "mutants")]
 fn the_mutants_of_tracking_are_caught() {
     use flota_core::mutant::Mutant;

@@ -1,0 +1,110 @@
+//! Delivers the record that ends each attempt of a tracked job.
+//!
+//! The engine sends a settlement until its message's store confirms it, and after that nothing would correct the job's status.
+//! So a record is also kept until that store confirms it. Meanwhile another broker has a copy, which lookups find.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use super::Source;
+use super::io::{Io, Tag};
+use super::script::{Fault, Response};
+use super::tracking::{self, BATCH, Record};
+use crate::id::BrokerId;
+use crate::output::Delivery;
+use crate::sync::Arc;
+use crate::time::Mono;
+
+/// The most bytes of results in one script.
+const BATCH_BYTES: usize = 1 << 20;
+/// The longest time for which copied records wait for their store, which may never return.
+const STORE_WAIT: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+pub(super) struct FinalRecords {
+    queued: Vec<Record>,
+    /// The batches whose replies were lost since the last flush.
+    unconfirmed: Vec<Batch>,
+    /// The batches whose stores are unavailable.
+    stranded: Vec<Batch>,
+}
+
+/// Records of one subscription and one broker.
+#[derive(Default)]
+struct Batch {
+    records: Vec<Record>,
+    /// The broker that has a copy, and until when the batch waits for its own.
+    copy: Option<(BrokerId, Mono)>,
+}
+
+impl Batch {
+    /// Writes the batch to its store, or else makes sure that a ready broker has a copy. Returns it if it must be kept.
+    fn write(mut self, io: &mut Io<'_>) -> Option<Self> {
+        let first = self.records.first().filter(|_| self.copy.is_none_or(|(_, until)| io.now.mono < until))?;
+        if let Some(own) = io.brokers.with_store_of(io.engine, first.broker) {
+            io.send(own, tracking::write_call(&self.records, io)?, Tag::Records(self.records));
+            return None;
+        }
+        if !self.copy.is_some_and(|(broker, _)| io.engine.is_ready(broker)) {
+            let until = io.now.mono + STORE_WAIT.min(first.source.settings.track?.saturating_add(first.wait));
+            self.copy = tracking::write(&self.records, Tag::Records(Vec::new()), io).map(|broker| (broker, until));
+        }
+        Some(self)
+    }
+}
+
+impl FinalRecords {
+    pub(super) fn push(&mut self, record: Record) {
+        self.queued.push(record);
+    }
+
+    /// Acknowledges, reports and records a cancelled job that has not started.
+    pub(super) fn skip(&mut self, source: &Arc<Source>, delivery: &Delivery, io: &mut Io<'_>) {
+        let _ = io.engine.skip_cancelled(io.now, delivery.delivery, false);
+        if let Some(record) = Record::of(source, delivery, "cancelled") {
+            io.report(source.cancelled(record.id, "it is skipped"));
+            self.push(record);
+        }
+    }
+
+    /// Snoozes and records a job that has not started. Returns whether the consumer still had it.
+    pub(super) fn snooze(
+        &mut self,
+        source: &Arc<Source>,
+        delivery: &Delivery,
+        wait: Duration,
+        io: &mut Io<'_>,
+    ) -> bool {
+        let had_it = io.engine.snooze(io.now, delivery.delivery, wait, false).is_ok();
+        self.queued.extend(Record::of(source, delivery, "waiting").filter(|_| had_it).map(|of| Record { wait, ..of }));
+        had_it
+    }
+
+    /// Writes the records, oldest first. A late one cannot undo the end of a run.
+    pub(super) fn flush(&mut self, io: &mut Io<'_>) {
+        let mut due = if io.has_fleet_changed { mem::take(&mut self.stranded) } else { Vec::new() };
+        due.append(&mut self.unconfirmed);
+        let mut open: BTreeMap<_, (Batch, usize)> = BTreeMap::new();
+        for record in self.queued.drain(..) {
+            let (batch, bytes) = open.entry((record.source.sub, record.broker)).or_default();
+            *bytes += record.text.len();
+            batch.records.push(record);
+            if batch.records.len() >= BATCH || *bytes >= BATCH_BYTES {
+                due.push(mem::take(batch));
+                *bytes = 0;
+            }
+        }
+        let batches = due.into_iter().chain(open.into_values().map(|(batch, _)| batch));
+        self.stranded.extend(batches.filter_map(|batch| batch.write(io)));
+    }
+
+    pub(super) fn on_response(&mut self, records: Vec<Record>, response: &Response, io: &mut Io<'_>) {
+        match (&response.result, records.first()) {
+            (_, None) => {}
+            (Err(Fault::Unavailable), _) => self.unconfirmed.push(Batch { records, copy: None }),
+            (_, Some(record)) => drop(tracking::cancelled(response, &record.source, io)),
+        }
+    }
+}

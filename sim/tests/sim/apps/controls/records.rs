@@ -1,0 +1,94 @@
+//! The last record of a run survives the faults that its settlement survives.
+
+use std::time::Duration;
+
+use flota_core::driver::app::TrackedState::{self, *};
+use flota_core::driver::app::{Client, HandlerResult, Job, Message, MessageId, Reject, Worker};
+use flota_sim::apps::{Apps, Env};
+use tokio::time::sleep;
+
+use super::super::{HOUR, SECOND};
+use super::fill;
+
+/// Its jobs take 10 s. With `grace`, it stops by closing its client.
+async fn worker(client: Client, env: Env, grace: Option<Duration>) -> HandlerResult {
+    let run = client.topic("t").group("g").track(HOUR).run(async |_: Job| sleep(10 * SECOND).await);
+    let Some(grace) = grace else { return Ok(Worker::new().with(run).run_until(env.stopping()).await?) };
+    tokio::spawn(run);
+    env.stopping().await;
+    let _ = client.close(grace).await;
+    Ok(())
+}
+
+/// Starts a job on broker 0, and then lets broker 1 join if there is one. Returns when the job has run for 5 s.
+async fn start_job(client: &Client, env: &Env, has_second: bool) -> HandlerResult<MessageId> {
+    sleep(2 * SECOND).await;
+    let id = client.topic("t").send("x").await?.id;
+    has_second.then(|| env.start_broker(1));
+    sleep(5 * SECOND).await;
+    Ok(id)
+}
+
+async fn assert_state(client: &Client, id: MessageId, state: TrackedState, attempt: u32) -> HandlerResult {
+    sleep(60 * SECOND).await;
+    let status = client.topic("t").group("g").status(id).await?;
+    assert_eq!((status.state, status.attempt), (state, Some(attempt)));
+    Ok(())
+}
+
+#[test]
+fn a_stopping_worker_records_what_it_releases_or_settles_after_an_outage() {
+    for (grace, state) in [(None, Done), (Some(25 * SECOND), Done), (Some(SECOND), Retrying)] {
+        let apps = Apps::new(1).brokers(1).service("worker", 1, move |client, env| worker(client, env, grace));
+        let apps = apps.test(async move |client, env| {
+            let id = start_job(&client, &env, false).await?;
+            env.stop("worker", 0, Duration::MAX);
+            sleep(4 * SECOND).await;
+            env.crash_broker(0, 2 * SECOND);
+            assert_state(&client, id, state, 1).await
+        });
+        apps.run().unwrap();
+    }
+}
+
+#[test]
+fn a_record_follows_its_settlement_to_a_restarted_broker_or_a_new_primary() {
+    let faults: [fn(&Env); 2] = [|env| env.crash_broker(0, 8 * SECOND), |env| env.fail_over(0)];
+    // Store ids differ between seeds, and with them the order of the brokers.
+    for (fault, seed) in faults.into_iter().flat_map(|fault| (0..4).map(move |seed| (fault, seed))) {
+        let apps = Apps::new(seed).brokers(1).spare_brokers(1).replicas();
+        let apps = apps.service("worker", 1, |client, env| worker(client, env, None)).test(async move |client, env| {
+            let id = start_job(&client, &env, true).await?;
+            fault(&env);
+            sleep(6 * SECOND).await;
+            assert_eq!(client.topic("t").group("g").status(id).await?.state, Done);
+            env.crash_broker(1, Duration::MAX);
+            assert_state(&client, id, Done, 1).await
+        });
+        apps.run().unwrap();
+    }
+}
+
+#[test]
+fn a_start_that_a_partition_delays_does_not_reopen_an_ended_run() {
+    let worker = async |client: Client, env: Env| {
+        sleep((1 + 5 * env.instance()) * SECOND).await;
+        let handle = async |_: Job| -> HandlerResult {
+            if env.instance() == 0 {
+                sleep(SECOND / 2).await;
+                // The start of the next job is written into the partition.
+                env.partition("worker", 0, 45 * SECOND);
+                sleep(SECOND / 100).await;
+            }
+            Err(Reject::new("bad").into())
+        };
+        client.topic("t").group("g").track(HOUR).concurrency(1).run(&handle).await
+    };
+    let apps = Apps::new(1).brokers(1).service("worker", 2, worker).test(async |client, env| {
+        let ids = fill(&client, "t", ["a", "b"].into_iter().map(|body| Message::new(body).key("k"))).await?;
+        sleep(20 * SECOND).await;
+        env.kill("worker", 0, Duration::MAX);
+        assert_state(&client, ids[1], Dead, 1).await
+    });
+    apps.run().unwrap();
+}

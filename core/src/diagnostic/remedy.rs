@@ -66,6 +66,7 @@ pub(crate) fn for_error(text: &str) -> &'static str {
     match ErrorClass::of(text) {
         ErrorClass::Oom => MEMORY,
         ErrorClass::NoPerm => "allow the command and its keys in the user's ACL, or set the namespace that it allows",
+        ErrorClass::ReadOnly => "this is expected during a failover; otherwise use the address of the primary",
         ErrorClass::WrongType => "rename or delete the key of the wrong type",
         ErrorClass::UnknownCommand if text.contains("WAIT") => {
             "use a server with replicas that allows WAIT; the brokers of `flota dev` have none"

@@ -110,6 +110,7 @@ conversations! {
     cold_start
     store_moved
     store_moved_per_key
+    store_moved_unconfirmed
     dead_letter_refused_in_order
     dead_letters
     deadlines

@@ -124,7 +124,7 @@ impl Consumer {
             && before != broker
         {
             // The store has moved, and its reader moves with it.
-            self.detach(before, cx);
+            self.detach_reader(before, cx);
             cx.effect(Effect::CloseReader { sub: self.id, broker: before });
         }
         self.readers.by_broker.insert(broker, at);
@@ -150,13 +150,18 @@ impl Consumer {
     /// Detaches the reader of a broker that was removed or has a different store now. Outstanding commands count as
     /// lost, and settlements stay queued in case the store returns.
     pub(super) fn detach(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        let Some(at) = self.readers.by_broker.remove(broker) else { return };
+        if let Some(at) = self.detach_reader(broker, cx) {
+            self.abandon_confirmations(at, cx);
+        }
+    }
+
+    /// Detaches a reader without failing the confirmations that the application waits for, and returns its index.
+    fn detach_reader(&mut self, broker: BrokerId, cx: &mut Cx<'_>) -> Option<u32> {
+        let at = self.readers.by_broker.remove(broker)?;
         self.lose_read(at, cx);
         self.on_claim_orphan(at, cx.now.mono);
-        if let Some(reader) = self.readers.get_mut(at) {
-            reader.detach(cx.now.mono);
-        }
-        self.abandon_confirmations(at, cx);
+        self.readers.get_mut(at)?.detach(cx.now.mono);
+        Some(at)
     }
 
     /// Moves the messages and settlements of each reader whose store has moved to the reader at the new address.

@@ -262,3 +262,25 @@ fn a_crowd_loses_nothing_in_a_deploy_with_a_drain_and_a_failover() {
     };
     check(0..super::seeds().end.div_ceil(15), build).unwrap();
 }
+
+#[test]
+fn a_failover_soon_after_a_long_restart_loses_no_send() {
+    // Discovery forgets the broker. Whether the client or the replica reconnects first depends on the time.
+    for down_ms in (10_000..11_000).step_by(200) {
+        let apps = Apps::new(1).brokers(1).replicas().test(async move |client, env| {
+            client.topic("t").send("first").await?;
+            sleep(10 * SECOND).await;
+            env.crash_broker(0, Duration::from_millis(down_ms));
+            sleep(13 * SECOND).await;
+            env.fail_over(0);
+            for _ in 0..20 {
+                client.topic("t").send("later").await?;
+                sleep(SECOND / 10).await;
+            }
+            let report = client.verify_sends().await?;
+            assert!(report.possibly_lost() == 0 && report.repeated() > 0, "{report:?}");
+            Ok(())
+        });
+        apps.run().unwrap();
+    }
+}

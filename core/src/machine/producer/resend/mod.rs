@@ -25,6 +25,7 @@ mod journal;
 mod reports;
 
 use alloc::boxed::Box;
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -55,11 +56,15 @@ const SEEN_WITHIN: Duration = Duration::from_millis(2_500);
 const FAILOVER_WITHIN: Duration = Duration::from_secs(15);
 /// The shortest time for which a resend waits for a broker. A successor may lack replicas until the demotion.
 const RESEND_WAIT: Duration = Duration::from_secs(20);
+/// How many stores of removed brokers are remembered.
+const REMEMBERED: usize = 64;
 
 /// The producer's state for failovers.
 #[derive(Debug, Default)]
 pub(super) struct Resends {
     primaries: Table<BrokerId, Primary>,
+    /// The stores that had replicas when their brokers were removed. Discovery removes a broker during a slow restart.
+    removed_with_replicas: VecDeque<Arc<str>>,
     /// The size of all journals, which `Limits::backlog_bytes` bounds.
     kept_bytes: u64,
     /// The resends without a result, and their size in bytes.
@@ -100,6 +105,14 @@ impl Resends {
     #[cfg(any(test, feature = "mutants"))]
     pub(super) fn owns_timer(&self, slot: TimerSlot) -> bool {
         self.reports.owns_timer(slot) || self.primaries.iter().any(|(_, primary)| primary.timer == Some(slot))
+    }
+
+    /// Whether an earlier server of a store had replicas. The store's new journal remembers that from now on.
+    fn recall_replicas(&mut self, store: &Arc<str>) -> bool {
+        let was_removed = self.removed_with_replicas.contains(store);
+        self.removed_with_replicas.retain(|other| other != store);
+        was_removed
+            || self.primaries.iter().any(|(_, known)| known.identity.store_id() == store && known.journal.keeps())
     }
 
     /// Puts the sends to a store with two primaries in doubt, because one of the two will discard its writes.
@@ -251,8 +264,8 @@ impl Producer {
             let fork = lineage.fork_from(history);
             self.resend(broker, fork, cx);
         }
-        let of_store = |known: &Primary| known.identity.store_id() == identity.store_id();
-        let had_replicas = self.resends.primaries.iter().any(|(_, known)| of_store(known) && known.journal.keeps());
+        self.remove_primary(broker, cx);
+        let had_replicas = self.resends.recall_replicas(identity.store_id());
         let mut primary = Primary {
             identity: identity.clone(),
             first_history: lineage.id().clone(),
@@ -270,7 +283,6 @@ impl Producer {
             // Its successor is down or has restarted, and may still be the one that Sentinel keeps.
             primary.journal.on_rival_seen();
         }
-        self.remove_primary(broker, cx);
         self.resends.primaries.insert(broker, primary);
         self.resends.note_rivals(identity.store_id());
     }
@@ -412,6 +424,10 @@ impl Producer {
     pub(crate) fn remove_primary(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(primary) = self.resends.primaries.remove(broker) else { return };
         self.resends.kept_bytes -= primary.journal.kept_bytes();
+        if primary.journal.keeps() {
+            self.resends.removed_with_replicas.truncate(REMEMBERED - 1);
+            self.resends.removed_with_replicas.push_front(primary.identity.store_id().clone());
+        }
         if let Some(timer) = primary.timer {
             cx.timers.remove(timer);
         }

@@ -21,8 +21,8 @@ pub(in crate::driver) const DISCOVERY: Duration = Duration::from_millis(1_200);
 /// How long a store that has become unavailable still counts as a record broker, while others are ready.
 const MISSED: Duration = Duration::from_secs(15);
 
-/// How many former brokers are remembered.
-const FORMER: usize = 64;
+/// How many brokers that hold no records are remembered.
+const OTHERS: usize = 64;
 
 /// Up to two brokers, first choice first.
 pub(crate) type Pair = SmallVec<[BrokerId; 2]>;
@@ -32,8 +32,8 @@ pub(crate) type Pair = SmallVec<[BrokerId; 2]>;
 pub(super) struct RecordBrokers {
     /// The hash of each store id, and its broker.
     stores: Vec<(u64, BrokerId)>,
-    /// The last entries that have left `stores`. A running job can be from the old primary of a failover.
-    former: VecDeque<(u64, BrokerId)>,
+    /// The last brokers outside `stores` that a job can be from: departed ones, and a store's old or second primary.
+    others: VecDeque<(u64, BrokerId)>,
     /// The stores that were ready earlier, and until when they count.
     missing: BTreeMap<u64, Mono>,
     /// From when the client's view of the fleet is complete enough to choose a pair. `None` while brokers are connecting.
@@ -53,8 +53,12 @@ impl RecordBrokers {
         // Two primaries of one store are one broker.
         self.stores.sort_unstable();
         self.stores.dedup_by_key(|(store, _)| *store);
-        before.into_iter().filter(|of| !self.stores.contains(of)).for_each(|of| self.former.push_front(of));
-        self.former.truncate(FORMER);
+        let all = ready(false).chain(ready(true)).map(|broker| (engine.store_hash(&broker), broker.id));
+        for other in before.into_iter().chain(all).filter(|of| !self.stores.contains(of)) {
+            self.others.retain(|known| *known != other);
+            self.others.push_front(other);
+        }
+        self.others.truncate(OTHERS);
         self.missing.retain(|store, until| now < *until && self.stores.iter().all(|(ready, _)| ready != store));
         for until in self.missing.values_mut() {
             *until = if self.stores.is_empty() { Mono::NEVER } else { (now + MISSED).min(*until) };
@@ -97,16 +101,20 @@ impl RecordBrokers {
         if better.count() < 2 { self.pair(name) } else { Pair::new() }
     }
 
-    /// The broker that follows `broker` in a ring of all ready ones.
+    /// The broker whose store follows that of `broker` in a ring of all ready ones.
     pub(super) fn next_to(&self, broker: BrokerId) -> Option<BrokerId> {
-        let at = self.position(broker)?;
-        self.stores.get((at + 1) % self.stores.len()).map(|(_, next)| *next).filter(|_| self.stores.len() > 1)
+        let own = self.store_of(broker)?;
+        let (store, next) = self.stores.iter().find(|(store, _)| *store > own).or(self.stores.first())?;
+        (*store != own).then_some(*next)
     }
 
     /// `broker` if it is ready, or else the ready one that now has its store and gets its settlements.
     pub(super) fn with_store_of(&self, engine: &Engine, broker: BrokerId) -> Option<BrokerId> {
         let if_ready = |broker| engine.is_ready(broker).then_some(broker);
-        if_ready(broker).or_else(|| if_ready(self.stores.get(self.position(broker)?)?.1))
+        if_ready(broker).or_else(|| {
+            let own = self.store_of(broker)?;
+            if_ready(self.stores.iter().find(|(store, _)| *store == own)?.1)
+        })
     }
 
     /// The broker with the store of `broker`, or else any other.
@@ -114,9 +122,8 @@ impl RecordBrokers {
         self.with_store_of(engine, broker).or_else(|| Some(self.stores.first()?.1))
     }
 
-    /// Where the store that `broker` has or had is in `stores`.
-    fn position(&self, broker: BrokerId) -> Option<usize> {
-        let (store, _) = self.stores.iter().chain(&self.former).find(|(_, of)| *of == broker)?;
-        self.stores.iter().position(|(of, _)| of == store)
+    /// The store that `broker` has or had.
+    fn store_of(&self, broker: BrokerId) -> Option<u64> {
+        self.stores.iter().chain(&self.others).find(|(_, of)| *of == broker).map(|(store, _)| *store)
     }
 }

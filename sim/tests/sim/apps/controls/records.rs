@@ -1,4 +1,4 @@
-//! The last record of a run survives the faults that its settlement survives.
+//! Records and cancel marks survive the faults that their messages survive.
 
 use std::time::Duration;
 
@@ -82,13 +82,31 @@ fn a_start_that_a_partition_delays_does_not_reopen_an_ended_run() {
             }
             Err(Reject::new("bad").into())
         };
-        client.topic("t").group("g").track(HOUR).concurrency(1).run(&handle).await
+        client.topic("t").group("g").track(HOUR).concurrency(1).in_flight(4).run(&handle).await
     };
     let apps = Apps::new(1).brokers(1).service("worker", 2, worker).test(async |client, env| {
         let ids = fill(&client, "t", ["a", "b"].into_iter().map(|body| Message::new(body).key("k"))).await?;
         sleep(20 * SECOND).await;
         env.kill("worker", 0, Duration::MAX);
-        assert_state(&client, ids[1], Dead, 1).await
+        assert_state(&client, ids[1], Dead, 2).await
+    });
+    apps.run().unwrap();
+}
+
+#[test]
+fn a_cancellation_holds_while_a_store_has_two_primaries() {
+    let apps = Apps::new(1).brokers(1).spare_brokers(1).replicas();
+    let worker = async |client: Client, _| client.topic("t").group("g").track(HOUR).run(async |_: Job| {}).await;
+    let apps = apps.service("worker", 1, worker).test(async |client, env| {
+        let id = client.topic("t").send(Message::new("x").delay(7 * SECOND)).await?.id;
+        env.start_broker(1);
+        sleep(5 * SECOND + SECOND / 10).await;
+        // After its restart, the promoted server cannot be told from a clone.
+        env.fail_over(0);
+        env.crash_broker(0, 4 * SECOND);
+        sleep(SECOND / 100).await;
+        client.topic("t").cancel(id).await?;
+        assert_state(&client, id, Cancelled, 1).await
     });
     apps.run().unwrap();
 }

@@ -301,7 +301,9 @@ impl Gate {
     }
 
     fn room(&self, io: &Io<'_>) -> usize {
-        if io.now.mono < self.closed_until { 0 } else { self.limiter.room(self.used(), io) }
+        // The only ready broker may have lost a cancel mark in a failover.
+        let needs_second = self.source.settings.track.is_some() && io.brokers.expects_second(io.now.mono);
+        if needs_second || io.now.mono < self.closed_until { 0 } else { self.limiter.room(self.used(), io) }
     }
 
     /// The second part: begins a round, and uncounts the messages that have to wait. Returns whether there were any.

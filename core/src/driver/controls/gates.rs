@@ -232,7 +232,7 @@ impl Gates {
             self.pass(engine, now);
             let gates = self.gates.values().flat_map(Gate::deadlines);
             let pools = self.pools.iter().filter_map(Slots::opens_at);
-            let all = gates.chain(pools).chain(self.shared.brokers.known_at());
+            let all = gates.chain(pools).chain(self.shared.brokers.deadlines());
             self.deadline = all.filter(|at| now.mono < *at && *at < Mono::NEVER).min();
         }
         self.shared.reports.take()

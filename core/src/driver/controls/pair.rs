@@ -38,6 +38,8 @@ pub(super) struct RecordBrokers {
     missing: BTreeMap<u64, Mono>,
     /// From when the client's view of the fleet is complete enough to choose a pair. `None` while brokers are connecting.
     known_at: Option<Mono>,
+    /// Until when further brokers are expected, after an outage of all.
+    returning_until: Mono,
     omits_second: bool,
 }
 
@@ -54,7 +56,7 @@ impl RecordBrokers {
         self.stores.sort_unstable();
         self.stores.dedup_by_key(|(store, _)| *store);
         let all = ready(false).chain(ready(true)).map(|broker| (engine.store_hash(&broker), broker.id));
-        for other in before.into_iter().chain(all).filter(|of| !self.stores.contains(of)) {
+        for other in before.iter().copied().chain(all).filter(|of| !self.stores.contains(of)) {
             self.others.retain(|known| *known != other);
             self.others.push_front(other);
         }
@@ -62,6 +64,9 @@ impl RecordBrokers {
         self.missing.retain(|store, until| now < *until && self.stores.iter().all(|(ready, _)| ready != store));
         for until in self.missing.values_mut() {
             *until = if self.stores.is_empty() { Mono::NEVER } else { (now + MISSED).min(*until) };
+        }
+        if before.is_empty() && !self.stores.is_empty() && !self.missing.is_empty() {
+            self.returning_until = now + DISCOVERY;
         }
         if !self.is_known(now) {
             let is_connecting = engine.fleet().any(|of| !of.ready && !of.leaving && of.unready.is_none());
@@ -80,8 +85,14 @@ impl RecordBrokers {
         self.stores.len()
     }
 
-    pub(super) fn known_at(&self) -> Option<Mono> {
-        self.known_at
+    /// Whether a second broker may be about to become ready, as after a start or an outage.
+    pub(super) fn expects_second(&self, now: Mono) -> bool {
+        self.stores.len() < 2 && (!self.is_known(now) || now < self.returning_until)
+    }
+
+    /// The times at which a wait for brokers ends, including some that have passed.
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = Mono> {
+        self.known_at.into_iter().chain([self.returning_until])
     }
 
     pub(super) fn pair(&self, name: &str) -> Pair {

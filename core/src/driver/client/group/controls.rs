@@ -40,6 +40,8 @@ impl Group {
     /// warning `job_not_recorded`, once they exceed `maxmemory` by the larger of 4 MiB and 5%. Entries of other programs are
     /// tracked only if their field `id` is a UUID.
     ///
+    /// The consumer asks two brokers for cancellations. So a new one that has discovered only one waits up to 1.2 s for another.
+    ///
     /// ```
     /// # use std::time::Duration;
     /// # use flota_core::driver::{Client, HandlerResult, Job};

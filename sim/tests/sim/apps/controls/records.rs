@@ -20,6 +20,10 @@ async fn worker(client: Client, env: Env, grace: Option<Duration>) -> HandlerRes
     Ok(())
 }
 
+async fn quick_worker(client: Client, _: Env) -> HandlerResult {
+    Ok(client.topic("t").group("g").track(HOUR).run(async |_: Job| {}).await?)
+}
+
 /// Starts a job on broker 0, and then lets broker 1 join if there is one. Returns when the job has run for 5 s.
 async fn start_job(client: &Client, env: &Env, has_second: bool) -> HandlerResult<MessageId> {
     sleep(2 * SECOND).await;
@@ -85,6 +89,7 @@ fn a_start_that_a_partition_delays_does_not_reopen_an_ended_run() {
         client.topic("t").group("g").track(HOUR).concurrency(1).in_flight(4).run(&handle).await
     };
     let apps = Apps::new(1).brokers(1).service("worker", 2, worker).test(async |client, env| {
+        sleep(SECOND).await;
         let ids = fill(&client, "t", ["a", "b"].into_iter().map(|body| Message::new(body).key("k"))).await?;
         sleep(20 * SECOND).await;
         env.kill("worker", 0, Duration::MAX);
@@ -96,8 +101,7 @@ fn a_start_that_a_partition_delays_does_not_reopen_an_ended_run() {
 #[test]
 fn a_cancellation_holds_while_a_store_has_two_primaries() {
     let apps = Apps::new(1).brokers(1).spare_brokers(1).replicas();
-    let worker = async |client: Client, _| client.topic("t").group("g").track(HOUR).run(async |_: Job| {}).await;
-    let apps = apps.service("worker", 1, worker).test(async |client, env| {
+    let apps = apps.service("worker", 1, quick_worker).test(async |client, env| {
         let id = client.topic("t").send(Message::new("x").delay(7 * SECOND)).await?.id;
         env.start_broker(1);
         sleep(5 * SECOND + SECOND / 10).await;
@@ -109,4 +113,24 @@ fn a_cancellation_holds_while_a_store_has_two_primaries() {
         assert_state(&client, id, Cancelled, 1).await
     });
     apps.run().unwrap();
+}
+
+#[test]
+fn a_cancellation_holds_for_a_worker_that_finds_its_brokers_one_by_one() {
+    let faults = [Env::kill, Env::partition];
+    for (fault, tenths) in faults.into_iter().flat_map(|fault| (0..10).map(move |tenths| (fault, tenths))) {
+        let apps = Apps::new(1).brokers(1).spare_brokers(1).replicas().service("worker", 1, quick_worker);
+        let apps = apps.test(async move |client, env| {
+            let id = client.topic("t").send(Message::new("x").delay(20 * SECOND)).await?.id;
+            sleep(SECOND / 2).await;
+            env.start_broker(1);
+            sleep(46 * SECOND / 10).await;
+            fault(&env, "worker", 0, 30 * SECOND + tenths * SECOND / 10);
+            env.fail_over(0);
+            sleep(SECOND / 100).await;
+            client.topic("t").cancel(id).await?;
+            assert_state(&client, id, Cancelled, 1).await
+        });
+        apps.run().unwrap();
+    }
 }

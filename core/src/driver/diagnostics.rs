@@ -32,8 +32,8 @@ impl Client {
     ///
     /// The driver also logs each one through `tracing`, so a program with a subscriber needs this only to react to them.
     ///
-    /// `sends_repeated` and `sends_possibly_lost` carry a count, and are reported at most every 10 s. `announce_failed`
-    /// is reported for three destinations each, and once for the rest.
+    /// `sends_repeated`, `sends_expired` and `sends_possibly_lost` carry a count, and are reported at most every 10 s.
+    /// `announce_failed` is reported for three destinations each, and once for the rest.
     #[must_use]
     pub fn diagnostics(&self) -> Diagnostics {
         let events = Events::new();

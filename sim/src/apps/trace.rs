@@ -55,7 +55,7 @@ impl Trace {
             }
         }
         // The brokers' changes show no trace of these problems.
-        let is_shown = |code: &str| matches!(code, "sends_possibly_lost" | "debounce_without_key");
+        let is_shown = |code: &str| matches!(code, "sends_possibly_lost" | "sends_expired" | "debounce_without_key");
         for (process, warning) in world.take_diagnostics().iter().filter(|(_, of)| is_shown(of.code())) {
             history.note(
                 world.now(),

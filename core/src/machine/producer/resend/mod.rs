@@ -238,8 +238,10 @@ impl Producer {
     /// Records the result of a resend. The application has had its result, so a failure can only be reported.
     fn on_resent(&mut self, sending: &Sending, is_stored: bool, cx: &mut Cx<'_>) {
         self.resends.open = (self.resends.open.0 - 1, self.resends.open.1 - sending.bytes);
-        if let Some(first) = sending.resent_from.as_ref().filter(|_| !is_stored && cx.now.mono < sending.expires) {
-            self.resends.reports.on_lost(1, first, cx);
+        match sending.resent_from.as_ref().filter(|_| !is_stored) {
+            Some(first) if cx.now.mono < sending.expires => self.resends.reports.on_lost(1, first, cx),
+            Some(first) => self.resends.reports.on_expired(first, cx),
+            None => {}
         }
     }
 

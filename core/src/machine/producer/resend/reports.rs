@@ -18,6 +18,7 @@ const SPACING: Duration = Duration::from_secs(10);
 pub(super) struct Reports {
     repeated: Count,
     lost: Count,
+    expired: Count,
     not_before: Mono,
     /// Registered while a report is due.
     timer: Option<TimerSlot>,
@@ -52,6 +53,12 @@ impl Reports {
         }
     }
 
+    /// Counts a send that `broker` confirmed, and that had expired when its failover called for a resend.
+    pub(super) fn on_expired(&mut self, broker: &Endpoint, cx: &mut Cx<'_>) {
+        self.expired.add(1, broker);
+        self.schedule(cx);
+    }
+
     /// Reports the sends that were counted since the last report.
     pub(super) fn flush(&mut self, cx: &mut Cx<'_>) {
         let Some(timer) = self.timer.take() else { return };
@@ -63,6 +70,13 @@ impl Reports {
             );
             let remedy = "make handlers idempotent, or deduplicate in the consumer (--dedupe)";
             cx.report(Diagnostic::warning("sends_repeated", message).with_broker(broker).with_remedy(remedy));
+        }
+        if let Some((sends, broker)) = self.expired.take() {
+            let message =
+                format!("{sends} message(s) that a failover may have lost have expired, and are not sent again");
+            let remedy =
+                "their jobs may have no status; to prevent this, have every replica confirm sends (--replicas)";
+            cx.report(Diagnostic::warning("sends_expired", message).with_broker(broker).with_remedy(remedy));
         }
         if let Some((sends, broker)) = self.lost.take() {
             let message = format!(

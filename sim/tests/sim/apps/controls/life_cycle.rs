@@ -20,6 +20,8 @@ use super::{Change, Shared, fleet, now_ms};
 const STEPS: u32 = 14;
 /// How long a reply can be in transit before its connection times out.
 const IN_TRANSIT_MS: u64 = 6_000;
+/// How long a producer can delay a report about its sends.
+const REPORTED_WITHIN: Duration = Duration::from_secs(11);
 
 /// The model of each job, by the first word of its labels.
 type Models = Shared<BTreeMap<String, Model>>;
@@ -116,11 +118,19 @@ struct User<'a> {
     /// The key of each job's model, and its id.
     jobs: Vec<(String, MessageId)>,
     sends: u32,
+    has_expired_sends: Shared<bool>,
 }
 
 impl<'a> User<'a> {
     fn new(name: &'static str, client: &'a Client, env: &'a Env, models: &'a Models) -> Self {
-        Self { name, client, env, models, jobs: Vec::new(), sends: 0 }
+        let (has_expired_sends, mut diagnostics) = (Shared::new(), client.diagnostics());
+        let seen = has_expired_sends.clone();
+        tokio::spawn(async move {
+            while let Some(diagnostic) = diagnostics.next().await {
+                seen.with(|has| *has |= diagnostic.code() == "sends_expired");
+            }
+        });
+        Self { name, client, env, models, jobs: Vec::new(), sends: 0, has_expired_sends }
     }
 
     async fn act(mut self) -> HandlerResult<Self> {
@@ -216,8 +226,20 @@ impl<'a> User<'a> {
         if status.state == TrackedState::Dead {
             self.note_lost_replays().await;
         }
-        if !status.is_partial {
-            self.model(|model| model.check(status, self.has_name(), now_ms(self.env)));
+        let is_true = status.is_partial || self.model(|model| model.is_true(status, self.has_name(), now_ms(self.env)));
+        self.require(is_true, status, "the status is not true").await;
+    }
+
+    /// A failover can erase a run that has expired before its resend. That is allowed only if the producer reports it.
+    async fn require(&self, holds: bool, status: &JobStatus, failure: &str) {
+        if !holds {
+            let (may_be_erased, model) = self.model(|model| (model.lacks_expiring_run(status), format!("{model:?}")));
+            let is_reported = tokio::time::timeout(REPORTED_WITHIN, async {
+                while !self.has_expired_sends.with(|has| *has) {
+                    sleep(SECOND).await;
+                }
+            });
+            assert!(may_be_erased && is_reported.await.is_ok(), "{failure}: {status:?} of {model}");
         }
     }
 
@@ -235,7 +257,7 @@ impl<'a> User<'a> {
         while !self.jobs.is_empty() {
             self.note_lost_replays().await;
             let status = self.client.topic("t").group("g").wait(self.id(), 60 * SECOND).await?;
-            self.model(|model| assert!(status.state.is_final(), "a job has not ended: {status:?} of {model:?}"));
+            self.require(status.state.is_final(), &status, "a job has not ended").await;
             self.check(&status).await;
             self.model(|model| model.check_ended());
             self.jobs.pop();

@@ -134,3 +134,18 @@ fn a_cancellation_holds_for_a_worker_that_finds_its_brokers_one_by_one() {
         apps.run().unwrap();
     }
 }
+
+#[test]
+fn a_producer_reports_a_job_that_expires_before_its_resend() {
+    let apps = Apps::new(1).brokers(1).replicas().test(async |client, env| {
+        let mut diagnostics = client.diagnostics();
+        sleep(5 * SECOND + SECOND / 10).await;
+        env.fail_over(0);
+        sleep(SECOND / 100).await;
+        let id = client.topic("t").send(Message::new("x").unique("name").expires(SECOND / 50)).await?.id;
+        while tokio::time::timeout(15 * SECOND, diagnostics.next()).await?.unwrap().code() != "sends_expired" {}
+        assert_eq!(client.topic("t").group("g").status(id).await?.state, Unknown);
+        Ok(())
+    });
+    apps.run().unwrap();
+}

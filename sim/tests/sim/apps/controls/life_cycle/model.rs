@@ -78,6 +78,13 @@ impl Run {
         self.note(Event::Start);
     }
 
+    /// Whether the run can be in `state`, with the result or the error of `status`.
+    fn can_show(&self, state: TrackedState, status: &JobStatus, now_ms: u64) -> bool {
+        let text = status.result.as_deref().or(status.error.as_deref().map(str::as_bytes));
+        text.map_or(!matches!(state, Done | Dead), |text| text == self.label.as_bytes())
+            && self.reachable(now_ms).contains(&state)
+    }
+
     /// The states to which the run's events lead.
     fn reachable(&self, now_ms: u64) -> Vec<TrackedState> {
         let mut states = vec![self.first];
@@ -130,14 +137,17 @@ impl Model {
         self.runs.iter_mut().for_each(|run| _ = run.cancelled_ms.get_or_insert(now_ms));
     }
 
-    /// Checks that a status is one of the latest run.
-    pub(super) fn check(&self, status: &JobStatus, has_name: bool, now_ms: u64) {
-        let run = self.runs.last().unwrap();
+    /// Whether a status is one of the latest run.
+    pub(super) fn is_true(&self, status: &JobStatus, has_name: bool, now_ms: u64) -> bool {
         let is_in_partition = status.state == Unknown && !has_name && self.runs.len() == 1;
-        let state = if is_in_partition { Waiting } else { status.state };
-        let text = status.result.as_deref().or(status.error.as_deref().map(str::as_bytes));
-        let is_its = text.map_or(!matches!(state, Done | Dead), |text| text == run.label.as_bytes());
-        assert!(is_its && run.reachable(now_ms).contains(&state), "the status is not true: {status:?} of {self:?}");
+        self.runs.last().unwrap().can_show(if is_in_partition { Waiting } else { status.state }, status, now_ms)
+    }
+
+    /// Whether the latest run has an expiry, and the status would be true without that run.
+    pub(super) fn lacks_expiring_run(&self, status: &JobStatus) -> bool {
+        let (latest, earlier) = self.runs.split_last().unwrap();
+        latest.has(Event::Expire)
+            && (status.state == Unknown || earlier.iter().any(|run| run.can_show(status.state, status, u64::MAX)))
     }
 
     /// Checks that each run has had a reason to end.

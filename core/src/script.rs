@@ -241,7 +241,7 @@ impl Script {
             Self::CallRecover => "b6fa0f9ca844287ae2c38983ead849e73c1abeb9",
             Self::CallTake => "3dd098331d2a09c7f68f972d6e85f32aad01d75f",
             Self::Cancel => "477a52a22cd9eb6276a2685a42861e574074eb8a",
-            Self::Claim => "a6f86767b19545c238e9f45e442f8c6c903bce05",
+            Self::Claim => "2ce45d812523e7a59d9a48212805089c81950013",
             Self::Dead => "b269d1b6e117a545c5ffcaa8e03329d503b6d1c5",
             Self::Due => "fbeacfaeb38492a3c233b329b74928fcfa53fd7b",
             Self::Ensure => "8d113ec776a767d281b3a8d2304610b9eb81e48d",

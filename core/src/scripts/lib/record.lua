@@ -30,15 +30,10 @@ local function record_times(written, expires, now)
   local left = expires - now
   return { text = string.format(' %.0f %.0f\n', written, expires), left = left, ttl = whole(left + 1000) }
 end
--- HSET, or nil for a key of another type. Any other error fails the script, so that the caller keeps the record.
-local function set_field(key, field, value)
-  local added = redis.pcall('HSET', key, field, value)
-  if type(added) == 'number' then return added end
-  if not string.find(added.err, 'WRONGTYPE') then return redis.call('HSET', key, field, value) end
-end
 -- `head` is "STATE ATTEMPT PROGRESS", and `ttl` is the key's. `brokers` is how many the consumer reaches.
+-- A key of another type is left alone.
 local function write_record(key, group, run, head, text, times, ttl, brokers)
-  if not set_field(key, group, head .. times.text .. text) then return end
+  if type(redis.pcall('HSET', key, group, head .. times.text .. text)) ~= 'number' then return end
   if run > 0 then
     redis.call('HSET', key, group .. ':run', 'run ' .. (brokers or 0) .. ' ' .. whole(run) .. times.text)
   end

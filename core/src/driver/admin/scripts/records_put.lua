@@ -3,6 +3,8 @@
 -- Reply: 1.
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
+-- Writes nothing, but fails if the server is full or refuses writes, which write_record would ignore.
+if KEYS[1] then redis.call('SET', KEYS[1] .. ':', '', 'XX') end
 local values = {}
 for i, key in ipairs(KEYS) do values[key .. ' ' .. ARGV[2 * i]] = ARGV[2 * i + 1] end
 local function rank(record) return record.state == 'done' and 2 or FINAL[record.state] and 1 or 0 end

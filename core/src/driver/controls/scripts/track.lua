@@ -11,6 +11,7 @@ local now = t[1] * 1000 + math.floor(t[2] / 1000)
 local group, ceiling = ARGV[1], tonumber(ARGV[2])
 local full = is_full()
 local may_write = not full or open_overdraft('jobs', 4194304)
+redis.call('PEXPIRE', NOTHING, 0) -- fails if the server refuses writes, whose errors are ignored below
 local has_marks = redis.call('EXISTS', KEYS[1]) == 1
 local are_new = string.find(ARGV[5], ' starting ') and redis.call('EXISTS', unpack(KEYS, 2)) == 0
 local STORED_AS = { starting = 'running', quick = 'done' }
@@ -34,7 +35,7 @@ for job = 1, #KEYS - 1 do
     if state == 'starting' then head = 'cancelled' .. figures end
   end
   if may_write and state == 'quick' then
-    if set_field(key, group, head .. times.text .. text) == 1 and redis.call('PTTL', key) < times.left then
+    if redis.pcall('HSET', key, group, head .. times.text .. text) == 1 and redis.call('PTTL', key) < times.left then
       redis.call('PEXPIRE', key, times.ttl)
     end
     bytes = bytes + #key + #text + 170

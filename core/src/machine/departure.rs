@@ -30,7 +30,9 @@ pub(crate) struct Departures {
 struct Departure {
     timer: TimerSlot,
     since: Mono,
-    /// The broker was empty when it was last connected, and had outlived its departure.
+    /// The broker was still connected [`OUTLIVED`] after its departure.
+    has_outlived: bool,
+    /// The broker has outlived its departure, and was empty when it was last connected.
     is_idle: bool,
     /// Since when the broker has been empty.
     empty_since: Option<Mono>,
@@ -57,8 +59,9 @@ impl Departures {
             let timer = cx.timers.register(Timer::Departure(broker));
             cx.timers.arm(timer, cx.now.mono + CHECK_INTERVAL);
             let since = cx.now.mono;
-            self.brokers
-                .insert(broker, Departure { timer, since, is_idle: false, empty_since: None, closed_since: None });
+            let departure =
+                Departure { timer, since, has_outlived: false, is_idle: false, empty_since: None, closed_since: None };
+            self.brokers.insert(broker, departure);
         }
     }
 
@@ -93,10 +96,13 @@ impl Departures {
         let (done, is_spare) = if status.connected {
             departure.closed_since = None;
             departure.empty_since = status.empty.then(|| departure.empty_since.unwrap_or(now));
-            departure.is_idle = status.empty && now.since(departure.since) >= OUTLIVED;
+            departure.has_outlived = now.since(departure.since) >= OUTLIVED;
+            departure.is_idle = status.empty && departure.has_outlived;
             let is_spare = departure.empty_since.is_some_and(|since| now.since(since) >= timing.drain);
             ((is_spare && !status.is_read) || (status.empty && cx.mutant(Mutant::EmptyForgotten)), is_spare)
         } else {
+            // The last check may have coincided with a poll or a message that has ended since.
+            departure.is_idle |= status.empty && departure.has_outlived;
             let patience = match (departure.is_idle, status.empty) {
                 (true, _) if status.is_read && !status.has_withdrawn => timing.drain,
                 (_, true) => Duration::ZERO,

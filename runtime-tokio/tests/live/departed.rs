@@ -72,6 +72,17 @@ async fn an_announced_broker_takes_the_place_of_an_empty_departed_one() {
 #[tokio::test]
 async fn a_consumer_redials_an_unheard_broker_that_restarts() {
     require_redis!();
+    assert_redials(Duration::ZERO).await;
+}
+
+#[tokio::test]
+async fn a_consumer_redials_an_unheard_broker_that_left_commands_unanswered() {
+    require_redis!();
+    assert_redials(Duration::from_secs(3)).await;
+}
+
+/// The broker is `frozen` for this long before it is killed.
+async fn assert_redials(frozen: Duration) {
     let (mut server, port) = (Redis::with(&["--appendonly", "yes"]), free_udp_port());
     let client = connect(discovery(port)).await.unwrap();
     let announcer = Announcer::start(server.address, port, 1, INTERVAL);
@@ -80,6 +91,8 @@ async fn a_consumer_redials_an_unheard_broker_that_restarts() {
     drop(announcer);
     until_fleet(&client, &[(&server, true)]).await;
     sleep(Duration::from_secs(18)).await;
+    server.signal("STOP");
+    sleep(frozen).await;
     server.kill();
     sleep(Duration::from_secs(3)).await;
     server.start_again();

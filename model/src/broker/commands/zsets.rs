@@ -207,6 +207,7 @@ impl Scores {
 #[derive(Clone, Copy, Default)]
 struct Form {
     by_score: bool,
+    by_name: bool,
     reverse: bool,
     with_scores: bool,
     limit: Option<(i64, i64)>,
@@ -226,6 +227,8 @@ fn range(call: &mut Call<'_>, form: Form) -> Reaction {
             found.reverse();
         }
         limited(found, form.limit)
+    } else if form.by_name {
+        range_by_name(call, form)?
     } else {
         let (start, stop) = (call.int(2)?, call.int(3)?);
         let Some(zset) = call.db.zset(key, call.at)? else { return Ok(Value::Array(Vec::new())) };
@@ -247,6 +250,18 @@ fn range(call: &mut Call<'_>, form: Form) -> Reaction {
     }))
 }
 
+/// `BYLEX` from an inclusive to an exclusive bound. All members must have one score.
+fn range_by_name(call: &mut Call<'_>, form: Form) -> Result<Vec<(Bytes, f64)>, Stop> {
+    let bounds = call.word(2)?.strip_prefix(b"[").zip(call.word(3)?.strip_prefix(b"("));
+    let Some((least, end)) = bounds.filter(|_| !form.reverse && !form.with_scores) else {
+        call.gaps.push("ZRANGE BYLEX".into());
+        return Err(SYNTAX.into());
+    };
+    let Some(zset) = call.db.zset(call.word(1)?, call.at)? else { return Ok(Vec::new()) };
+    let found = zset.iter().skip_while(|(member, _)| member[..] < *least).take_while(|(member, _)| member[..] < *end);
+    Ok(limited(found.map(|(member, score)| (member.clone(), score)).collect(), form.limit))
+}
+
 fn range_form(call: &mut Call<'_>, mut form: Form) -> Result<Form, Stop> {
     let args = call.args;
     let mut place = 4;
@@ -261,16 +276,15 @@ fn range_form(call: &mut Call<'_>, mut form: Form) -> Result<Form, Stop> {
             place += 2;
         } else if !form.fixed && is(word, "REV") {
             form.reverse = true;
-        } else if !form.fixed && is(word, "BYSCORE") {
+        } else if !form.fixed && !form.by_name && is(word, "BYSCORE") {
             form.by_score = true;
+        } else if !form.fixed && !form.by_score && is(word, "BYLEX") {
+            form.by_name = true;
         } else {
-            if !form.fixed && is(word, "BYLEX") {
-                call.gaps.push("ZRANGE BYLEX".into());
-            }
             return Err(SYNTAX.into());
         }
     }
-    if form.limit.is_some_and(|(_, limit)| limit != -1) && !form.by_score {
+    if form.limit.is_some_and(|(_, limit)| limit != -1) && !form.by_score && !form.by_name {
         return Err("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX".into());
     }
     Ok(form)

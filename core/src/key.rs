@@ -156,6 +156,16 @@ pub fn owners(topic: &str, group: &str) -> Key {
     format!("streaming:mq:lease:{topic}:{group}:own").into()
 }
 
+/// The start of the names of a group's tenant keys. See `scripts/lib/tenant_queues.lua`.
+pub(crate) fn tenants(topic: &str, group: &str) -> Key {
+    format!("streaming:mq:topic:{topic}:tenants:{group}").into()
+}
+
+/// The sorted set of the entries that were taken from a stream's tenant queues while others waited.
+pub(crate) fn taken(topic: &str, group: &str, stream: u16) -> Key {
+    format!("{}:taken:{stream}", tenants(topic, group).as_str()).into()
+}
+
 /// The string that records the turns at housekeeping in a large group.
 pub(crate) fn turn(topic: &str, group: &str) -> Key {
     format!("streaming:mq:lease:{topic}:{group}:turn").into()

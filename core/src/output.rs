@@ -354,6 +354,12 @@ impl Delivery {
         self.batch.field(self.index as usize, name)
     }
 
+    /// A header that names a tenant. In another program's entry, a field of that name counts too.
+    pub(crate) fn tenant_header(&self, name: &str) -> Option<&[u8]> {
+        let header = self.headers().find(|(is, _)| *is == name).map(|(_, value)| value);
+        header.or_else(|| self.field(name.as_bytes()).filter(|_| self.batch.is_foreign(self.index as usize)))
+    }
+
     pub(crate) fn writer(&self) -> Writer {
         if self.retry { Writer::Flota } else { Writer::Sender }
     }

@@ -158,6 +158,7 @@ impl Script {
                 include_str!("scripts/lib/run.lua"),
                 include_str!("scripts/lib/record.lua"),
                 include_str!("scripts/lib/marks.lua"),
+                include_str!("scripts/lib/padded.lua"),
                 include_str!("scripts/claim.lua")
             ),
             Self::Dead => concat!(
@@ -241,11 +242,11 @@ impl Script {
             Self::CallRecover => "b6fa0f9ca844287ae2c38983ead849e73c1abeb9",
             Self::CallTake => "3dd098331d2a09c7f68f972d6e85f32aad01d75f",
             Self::Cancel => "477a52a22cd9eb6276a2685a42861e574074eb8a",
-            Self::Claim => "2ce45d812523e7a59d9a48212805089c81950013",
+            Self::Claim => "e67ad6f2ca73d2897ff3f255168107727ffdbdb0",
             Self::Dead => "b269d1b6e117a545c5ffcaa8e03329d503b6d1c5",
             Self::Due => "fbeacfaeb38492a3c233b329b74928fcfa53fd7b",
             Self::Ensure => "8d113ec776a767d281b3a8d2304610b9eb81e48d",
-            Self::Leave => "945da5878ea3717d14ac6874447396c1daad70b0",
+            Self::Leave => "28631aea096b9dee109b60c16113a122bab2d287",
             Self::ListBack => "09e0b043e55dcffaa1dd311a28fe043e13b9c637",
             Self::ListDelay => "aa10b4ec47d21f466830371a50da5f8c5f670f2d",
             Self::ListDue => "b578c9a29b3f87bd9683cef92dc91b4c320e5843",
@@ -279,6 +280,8 @@ impl Script {
 
 /// The name of the placeholder consumer that holds released entries. Any consumer may claim them immediately.
 pub const FREE: &str = "@free";
+/// The name of the placeholder consumer that holds the entries in tenant queues.
+pub(crate) const WAITING: &str = "@waiting";
 
 #[cfg(test)]
 mod tests {

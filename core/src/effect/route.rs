@@ -97,6 +97,10 @@ pub(crate) enum TopicTag {
     PartitionCount,
     /// `XREADGROUP`.
     Read,
+    /// Puts entries back into the tenant queues. If it `visits` the partitions, it also sorts and takes entries.
+    Take { visits: bool },
+    /// Deletes the handled entries of this stream that lie behind waiting ones.
+    FreeHandled(u16),
     /// Returns the group's position in each stream.
     Positions,
     /// `XREAD`, which waits for new entries without taking them.

@@ -7,6 +7,7 @@ use core::time::Duration;
 use super::{BrokerView, Engine};
 use crate::config::Endpoint;
 use crate::id::{BrokerId, DeliveryId, OpId, SubId};
+use crate::machine::consumer::Tenancy;
 use crate::name::fnv1a;
 use crate::op::{Call, Stale, Verdict};
 use crate::output::Delivery;
@@ -87,6 +88,28 @@ impl Engine {
     /// With `keep`, a subscription delivers expired messages too, and records the jobs that its claims dead-letter.
     pub(crate) fn track(&mut self, sub: SubId, keep: Option<Duration>) {
         self.consumers.track(sub, keep);
+    }
+
+    /// Makes a new subscription read through tenant queues.
+    pub(crate) fn set_tenancy(&mut self, sub: SubId, tenancy: Tenancy) {
+        self.consumers.set_tenancy(sub, tenancy);
+    }
+
+    /// Returns a message that has not started to its tenant queue, where the tenant then has to `wait`.
+    pub(crate) fn put_back(&mut self, now: Now, delivery: DeliveryId, wait: Duration) {
+        self.with(now, |engine, _| {
+            let (consumers, mut cx) = engine.lend_consumers();
+            consumers.put_back(delivery, wait, &mut cx);
+        });
+    }
+
+    /// Ends the wait of a tenant, one of whose messages from `broker` has returned its permit.
+    pub(crate) fn resume_tenant(&mut self, sub: SubId, broker: BrokerId, tenant: &[u8]) {
+        self.consumers.resume_tenant(sub, broker, tenant);
+    }
+
+    pub(crate) fn has_waiting_tenants(&self, sub: SubId) -> bool {
+        self.consumers.has_waiting_tenants(sub)
     }
 
     /// Sends a call if its broker is ready. Like a settlement, it is still sent and awaited while the engine stops.

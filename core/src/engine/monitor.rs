@@ -180,7 +180,7 @@ fn read_step(route: Route) -> Option<(SubId, Step)> {
     Some(match route {
         Route::Consumer(sub, TopicTag::Ensure | TopicTag::Positions) => (sub, Step::Prepare),
         Route::Consumer(sub, TopicTag::Tick) => (sub, Step::Lease),
-        Route::Consumer(sub, TopicTag::Read | TopicTag::Watch | TopicTag::Follow)
+        Route::Consumer(sub, TopicTag::Read | TopicTag::Take { .. } | TopicTag::Watch | TopicTag::Follow)
         | Route::List(sub, ListTag::Read)
         | Route::Serve(sub, ServeTag::Requests) => (sub, Step::Work),
         Route::Replies => (SubId::CALLER, Step::Work),

@@ -11,7 +11,7 @@ local function has_unread(k)
     if r.name == ARGV[1] then return redis.pcall('XRANGE', k, '(' .. r['last-delivered-id'], '+', 'COUNT', 1)[1] end
   end
 end
-local names = { [ARGV[2]] = true, ['@free'] = true }
+local names = { [ARGV[2]] = true, ['@free'] = true, ['@waiting'] = true }
 local left, has_backlog = 0, false
 for _, k in ipairs(KEYS) do
   local list = redis.call('EXISTS', k) == 1 and redis.pcall('XINFO', 'CONSUMERS', k, ARGV[1]) or {}
@@ -20,6 +20,7 @@ for _, k in ipairs(KEYS) do
     local r = fields(c)
     if names[r.name] then
       if r.pending == 0 then redis.call('XGROUP', 'DELCONSUMER', k, ARGV[1], r.name)
+      elseif r.name == '@waiting' then has_backlog = true
       elseif r.name == ARGV[2] then left = left + r.pending end
     end
   end

@@ -79,9 +79,14 @@ impl Window {
     }
 
     pub(crate) fn on_settled(&mut self, bytes: u64, now: Mono) {
+        self.settled += 1;
+        self.on_removed(bytes, now);
+    }
+
+    /// Removes a message without taking it as a sample of the handlers' speed.
+    pub(crate) fn on_removed(&mut self, bytes: u64, now: Mono) {
         self.held = self.held.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(bytes);
-        self.settled += 1;
         if self.held == 0 {
             self.count_busy_time(now);
         }

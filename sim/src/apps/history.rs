@@ -15,6 +15,7 @@ pub(super) use touched::Target;
 use touched::Touched;
 
 const CLAIMS: &str = "claims";
+const WAITING: &str = "@waiting";
 
 /// The three kinds of place that a test can inspect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -135,7 +136,9 @@ impl History {
                     None => holders.remove(group),
                 };
                 let group = String::from_utf8_lossy(group);
-                let (origin, mark, verb) = match (process_of(consumer), from) {
+                let (origin, mark, verb) = match (process_of(consumer), from.as_ref().filter(|of| *of != WAITING)) {
+                    // A wait in a tenant queue is no step of a message's history.
+                    _ if consumer == WAITING => return,
                     (None, _) => (origin, Mark::Retried, "releases"),
                     (process, None) => {
                         (Origin { process: origin.process.and(process), ..origin }, Mark::Given, "receives")

@@ -31,6 +31,8 @@ pub(super) enum Task {
     Trim(u32),
     /// Read the crowd's turn record.
     CheckTurn(u32),
+    /// Take from the tenant queues, because a tenant's wait has ended.
+    Take(u32),
     /// Only the flush that follows every task.
     Flush,
 }
@@ -75,6 +77,7 @@ impl Consumer {
                     }
                 }
                 Task::Resume(reader) => self.on_resume_time(reader, cx),
+                Task::Take(at) => self.on_take_time(at),
                 Task::Flush => {}
             }
         }

@@ -78,7 +78,7 @@ impl Consumer {
             all.held += here.held;
             all.suspects += here.suspects;
             all.waiting += here.waiting;
-            let asked = reader.fetch.reserved();
+            let asked = reader.fetch.reserved() + reader.takes.reserved();
             reserved += asked as usize + reader.claims.reserved() as usize;
             reader.outbox.audit(id)?;
             if let Some(broker) = reader.broker {

@@ -8,6 +8,7 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::deliver::Via;
 use super::exclusive::Ownership;
 use super::reader::Reader;
 use super::streams::partition_of;
@@ -58,6 +59,8 @@ pub(super) struct Job {
 const ANY_CONSUMER: &str = "";
 /// The consumer name that makes the script claim the entries that have no owner.
 const NO_CONSUMER: &str = "@none";
+/// The consumer name that makes the script claim from all consumers except `@waiting`.
+const NOT_WAITING: &str = "@others";
 
 impl Job {
     /// Claims the entries of consumer `from` that have been idle for at least `min_idle_ms`.
@@ -83,10 +86,6 @@ impl Job {
     /// Claims the entries that `XNACK` has left without an owner.
     pub(super) fn unowned(stream: u16) -> Self {
         Self::new(stream, NO_CONSUMER.into(), 0)
-    }
-
-    pub(super) fn stream(&self) -> u16 {
-        self.stream
     }
 
     fn is_from(&self, name: &str) -> bool {
@@ -297,7 +296,7 @@ impl Consumer {
             return;
         }
         // Own entries wait for an outstanding read. Otherwise its entries would be claimed too, and handled twice.
-        let reading = reader.fetch.is_taking_entries();
+        let reading = reader.fetch.is_taking_entries() || reader.takes.is_running();
         let own = self.name.clone();
         let can_go = |job: &Job| (!reading || !job.is_from(&own)) && !job.halted;
         let Some(next) = reader.claims.queued.iter().position(can_go) else { return };
@@ -315,7 +314,9 @@ impl Consumer {
         let Some(source) = reader.streams.key(job.stream).cloned() else { return };
         let token = reader.token(job.stream);
         job.reserved = page;
-        job.suspects = self.suspects_allowed(at, job.concerns(&own), cx.now.mono);
+        // With tenant queues, claimed entries are put back, and the takes keep suspects apart.
+        let has_tenants = self.tenancy.is_some();
+        job.suspects = if has_tenants { page } else { self.suspects_allowed(at, job.concerns(&own), cx.now.mono) };
         self.credit.reserve(page);
         let topic = self.spec.topic.name();
         let keys = alloc::vec![source, key::dead_letters(topic), key::owners(topic, &self.spec.group)];
@@ -324,7 +325,7 @@ impl Consumer {
             Arg::Text(own.clone()),
             partition_of(job.stream).into(),
             token,
-            Arg::Text(job.from.clone()),
+            if has_tenants && job.is_from(ANY_CONSUMER) { NOT_WAITING.into() } else { Arg::Text(job.from.clone()) },
             Arg::Int(i64::try_from(job.min_idle_ms).unwrap_or(i64::MAX)),
             Arg::Text(job.cursor.clone()),
             page.into(),
@@ -428,13 +429,16 @@ impl Consumer {
             let entries = builder.finish();
             cx.stats.claimed += entries.len() as u64;
             self.tally.add(Counted::Claimed, entries.len() as u64);
-            self.deliver(at, entries, Some(&job), deliveries, cx);
+            self.deliver(at, entries, Via::Claim(job.stream), deliveries, cx);
         } else {
             cx.stats.misshapen += 1;
         }
         // If no further suspect was allowed, the script may have skipped some.
-        let passed_over = job.suspects == 0 || self.suspects > 0;
+        let passed_over = self.tenancy.is_none() && (job.suspects == 0 || self.suspects > 0);
         let Some(reader) = self.readers.get_mut(at) else { return };
+        if self.tenancy.is_some() {
+            reader.takes.want();
+        }
         reader.claims.skipped_own_suspects |= own && passed_over;
         reader.claims.skipped_other_suspects |= !own && passed_over;
         reader.fetch.grow_batch();
@@ -442,7 +446,7 @@ impl Consumer {
             Some(next) if !next.is_empty() => {
                 // An inclusive cursor means that the script stopped at this entry.
                 let halted = !next.starts_with('(');
-                let refused = halted && job.suspects > 0 && self.suspects == 0;
+                let refused = halted && !passed_over;
                 if reader.ownership(job.stream) == Ownership::Owned {
                     reader.claims.queued.push_front(Job {
                         cursor: next.into(),
@@ -470,7 +474,7 @@ impl Consumer {
         self.resume_suspects(cx);
     }
 
-    fn report(&mut self, at: u32, stream: u16, dead: u32, lost: u32, cx: &mut Cx<'_>) {
+    pub(super) fn report(&mut self, at: u32, stream: u16, dead: u32, lost: u32, cx: &mut Cx<'_>) {
         self.note_acked(at, stream, u64::from(dead) + u64::from(lost), cx);
         cx.stats.dead += u64::from(dead);
         self.tally.add(Counted::DeadLettered, u64::from(dead));

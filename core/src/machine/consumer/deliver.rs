@@ -14,21 +14,31 @@ use crate::output::{Delivery, Event, Warning};
 use crate::reply::{Entries, StreamId};
 use crate::topic::expires::has_expired;
 
+/// The command that has returned a batch.
+#[derive(Clone, Copy)]
+pub(super) enum Via {
+    /// The reply names its streams.
+    Read,
+    /// All entries are from this stream.
+    Claim(u16),
+    /// The same, through the [tenant queues](super::tenants).
+    Take(u16),
+}
+
 impl Consumer {
-    /// Delivers a batch. The entries of a claim are all from the job's stream, while the reply to a read names its
-    /// streams.
     pub(super) fn deliver(
         &mut self,
         at: u32,
         mut batch: Entries,
-        claimed: Option<&claim::Job>,
+        via: Via,
         deliveries: &mut Deliveries,
         cx: &mut Cx<'_>,
     ) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let streams = reader.streams.numbers_in(&batch);
+        let claimed = if let Via::Claim(stream) | Via::Take(stream) = via { Some(stream) } else { None };
         if is_adopted(self.spec.topic.name()) {
-            let partition = |named: &Option<u16>| claimed.map(claim::Job::stream).or(*named) == Some(0);
+            let partition = |named: &Option<u16>| claimed.or(*named) == Some(0);
             streams.iter().position(partition).into_iter().for_each(|stream| batch.set_adopted(stream));
         }
         let batch = Arc::new(batch);
@@ -37,7 +47,7 @@ impl Consumer {
         let mut expired = 0;
         for index in 0..batch.len() {
             let named = || streams.get(batch.stream(index)).copied().flatten();
-            let Some(stream) = claimed.map(claim::Job::stream).or_else(named) else { continue };
+            let Some(stream) = claimed.or_else(named) else { continue };
             let Some(reader) = self.readers.get_mut(at) else { return };
             let entry = batch.id(index);
             reader.streams.note_seen(stream, entry);
@@ -55,7 +65,11 @@ impl Consumer {
                     reader.outbox.ack(stream, entry);
                     expired += 1;
                 }
-                Ownership::Owned if self.stop.is_none() => self.accept(at, stream, &batch, index, deliveries, cx),
+                Ownership::Owned if self.stop.is_none() => {
+                    if self.tenancy.is_none() || !self.turns_away((at, stream), (&batch, index), via, deliveries) {
+                        self.accept(at, stream, &batch, index, deliveries, cx);
+                    }
+                }
                 Ownership::Owned | Ownership::Draining => reader.outbox.release_undelivered(stream, entry),
             }
         }

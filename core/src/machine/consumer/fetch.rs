@@ -10,6 +10,7 @@
 
 use alloc::vec::Vec;
 
+use super::deliver::Via;
 use super::reader::Reader;
 use super::watch::Watch;
 use super::{Consumer, Deliveries};
@@ -220,7 +221,7 @@ impl Consumer {
                     cx.stats.reads += u64::from(!entries.is_empty());
                     cx.stats.empty_reads += u64::from(entries.is_empty());
                     self.after_read(at, Some(&entries), outstanding);
-                    return self.deliver(at, entries, None, deliveries, cx);
+                    return self.deliver(at, entries, Via::Read, deliveries, cx);
                 }
                 Err(_) => cx.stats.misshapen += 1,
             },

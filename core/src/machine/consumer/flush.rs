@@ -41,9 +41,12 @@ impl Consumer {
         } else {
             self.flush_dirty(deliveries, cx);
         }
+        if self.tenancy.is_some() {
+            self.flush_takes(cx);
+        }
         if self.stop.is_some() {
             self.advance_stop(cx);
-        } else {
+        } else if self.tenancy.is_none() {
             self.allocate_credit(cx);
         }
     }

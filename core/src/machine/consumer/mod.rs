@@ -10,7 +10,7 @@
 //! | attach to a broker | [`readers`], [`register`], [`streams`], [`group_state`], [`exclusive`] |
 //! | decide what to send | [`flush`], [`credit`], [`prefetch`], [`shortage`], [`throttle`], [`agenda`] |
 //! | share the work in a large group | [`crowd`], [`wake`] |
-//! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`released`], [`bucket`], [`replies`] |
+//! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`released`], [`bucket`], [`tenants`], [`replies`] |
 //! | deliver messages | [`deliver`], [`dedupe`], [`order`] |
 //! | settle and clean up | [`outbox`], [`trim`], [`stop`] |
 
@@ -43,6 +43,7 @@ mod scan;
 mod shortage;
 mod stop;
 mod streams;
+mod tenants;
 mod throttle;
 mod trim;
 mod wake;
@@ -56,6 +57,7 @@ use agenda::Task;
 use order::{Location, OrderingQueues, QueueId, Redelivery};
 use prefetch::Prefetcher;
 use readers::Readers;
+pub(crate) use tenants::Tenancy;
 
 use crate::command::Command;
 use crate::effect::{Client, Cx, Effect, Route, Timer, TopicTag};
@@ -114,6 +116,8 @@ struct Consumer {
     watches_drains: bool,
     /// How long the driver keeps the records of jobs, if it does. It then also drops the expired messages, to record them.
     tracks_for: Option<Duration>,
+    /// `None` unless the subscription reads through tenant queues.
+    tenancy: Option<Tenancy>,
     timers: Timers,
     /// `None` unless the subscription deduplicates messages.
     dedupe: Option<dedupe::Dedupe>,
@@ -549,6 +553,7 @@ impl Consumer {
             paused: false,
             watches_drains: dedupe.is_some(),
             tracks_for: None,
+            tenancy: None,
             timers,
             dedupe,
             tally: Tally::default(),

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use super::exclusive::Ownership;
 use super::streams::partition_of;
-use super::{Charge, Consumer, Deliveries, Held, Task};
+use super::{Charge, Consumer, Deliveries, Held, Task, Tenancy};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
 use crate::id::DeliveryId;
@@ -138,7 +138,6 @@ impl OrderingQueues {
     }
 
     /// The messages that wait for their turn.
-    #[cfg(feature = "std")]
     pub(super) fn queued(&self) -> impl Iterator<Item = &Delivery> {
         self.queues.values().flat_map(|state| &state.waiting)
     }
@@ -147,6 +146,18 @@ impl OrderingQueues {
     #[cfg(feature = "std")]
     pub(super) fn retrying(&self) -> impl Iterator<Item = &Delivery> {
         self.retrying.values()
+    }
+
+    /// Removes the messages that wait for their turn in one queue.
+    pub(super) fn take_followers(&mut self, queue: QueueId) -> Vec<DeliveryId> {
+        let waiting = self.queues.get_mut(&queue).map(|state| core::mem::take(&mut state.waiting)).unwrap_or_default();
+        self.waiting -= waiting.len();
+        waiting.iter().map(|delivery| delivery.delivery).collect()
+    }
+
+    /// Drops the copy of a message that will not be delivered again from its queue.
+    pub(super) fn forget(&mut self, id: DeliveryId) {
+        self.delivered.remove(&id);
     }
 
     /// Removes the messages that wait for their turn or their retry: those `of` one reader and partition, or all.
@@ -212,6 +223,9 @@ impl Consumer {
     /// Delivers the next message of a queue after one was settled.
     pub(super) fn advance_queue(&mut self, queue: Option<QueueId>, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let limit = self.queue_concurrency(cx);
+        if queue.is_some() && self.tenancy.is_some() {
+            self.readers.iter_mut().for_each(|reader| reader.takes.on_unblocked());
+        }
         while let Some(next) = queue.and_then(|queue| self.queues.leave(queue, limit)) {
             if self.drop_expired(&next, deliveries, cx) {
                 continue;
@@ -337,7 +351,7 @@ impl Consumer {
         let counts = core::mem::take(&mut held.started);
         let (at, stream, entry, count) = (held.reader, held.stream, held.entry, held.deliveries);
         self.emit_delivery(delivery, cx);
-        if !counts {
+        if !counts || self.tenancy.as_ref().is_some_and(Tenancy::has_limits) {
             return;
         }
         let Some(reader) = self.readers.get(at) else { return };

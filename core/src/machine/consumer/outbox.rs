@@ -6,6 +6,7 @@
 mod ack;
 mod copy_queue;
 mod dead_letter;
+mod put_back;
 mod release;
 mod renew;
 mod retry;
@@ -16,6 +17,7 @@ use core::time::Duration;
 use self::ack::Acks;
 use self::copy_queue::{CopyQueue, Queued};
 use self::dead_letter::DeadLetter;
+use self::put_back::PutBacks;
 use self::release::Releases;
 use self::retry::Retry;
 use super::stop::Membership;
@@ -40,6 +42,7 @@ pub(super) struct Outbox {
     overdrawn: bool,
     dead_letters: CopyQueue<DeadLetter>,
     releases: Releases,
+    pub(super) put_backs: PutBacks,
     /// Renewal scripts that await a reply.
     renewals: usize,
     /// Deliveries whose verdicts were dropped with a lost partition, and which await [`Settled::Fenced`].
@@ -65,7 +68,8 @@ impl Outbox {
 
     /// Whether the broker has confirmed every settlement.
     pub(super) fn is_empty(&self) -> bool {
-        self.acks.is_empty() && self.retries.is_empty() && self.dead_letters.is_empty() && self.releases.is_empty()
+        let returns_nothing = self.releases.is_empty() && self.put_backs.is_empty();
+        self.acks.is_empty() && self.retries.is_empty() && self.dead_letters.is_empty() && returns_nothing
     }
 
     /// The number of acknowledgements, retries and dead letters that the broker has not confirmed.
@@ -80,7 +84,8 @@ impl Outbox {
 
     /// The [unsettled](Self::unsettled) entries of a stream that were not handled successfully.
     pub(super) fn unfinished(&self, stream: u16) -> impl Iterator<Item = StreamId> {
-        self.retries.ids(stream).chain(self.dead_letters.ids(stream)).chain(self.releases.ids(stream))
+        let returned = self.releases.ids(stream).chain(self.put_backs.ids(stream));
+        self.retries.ids(stream).chain(self.dead_letters.ids(stream)).chain(returned)
     }
 
     /// The number of retries and dead letters that count against the reader's credit because the broker refuses them.
@@ -115,6 +120,7 @@ impl Outbox {
         self.retries.append(&mut other.retries);
         self.dead_letters.append(&mut other.dead_letters);
         self.releases.append(&mut other.releases);
+        self.put_backs.append(&mut other.put_backs);
     }
 
     /// Drops the queued settlements of a lost partition, and makes sure that those already sent are not sent again.
@@ -123,6 +129,7 @@ impl Outbox {
         self.retries.void_partition(partition, &mut self.fenced);
         self.dead_letters.void_partition(partition, &mut self.fenced);
         self.releases.void_partition(partition);
+        self.put_backs.void_partition(partition);
     }
 
     /// Compares the counters with the queues.
@@ -137,6 +144,7 @@ impl Outbox {
         self.retries.requeue_sent(&mut self.fenced);
         self.dead_letters.requeue_sent(&mut self.fenced);
         self.releases.requeue_sent();
+        self.put_backs.requeue_sent();
     }
 }
 

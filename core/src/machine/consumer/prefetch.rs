@@ -28,6 +28,12 @@ impl Prefetcher {
         }
     }
 
+    pub(super) fn on_put_back(&mut self, bytes: u32, now: Mono) {
+        if let Some(window) = &mut self.window {
+            window.on_removed(bytes.into(), now);
+        }
+    }
+
     /// Returns whether this ends a pause.
     pub(super) fn throttle(&mut self, throttle: Throttle) -> bool {
         self.window.as_mut().is_some_and(|window| window.throttle(throttle))
@@ -68,9 +74,9 @@ impl Consumer {
         self.prefetch.window.as_ref().map_or(u32::MAX, Window::expected_limit).min(self.spec.in_flight)
     }
 
-    /// Whether there is too little credit for a blocking read on every stream.
+    /// Whether there is too little credit for a blocking read on every stream. Tenant queues never have such reads.
     pub(super) fn is_scarce(&self) -> bool {
-        self.total_credit() < self.dirty.streams || self.shortage.is_lasting()
+        self.total_credit() < self.dirty.streams || self.shortage.is_lasting() || self.tenancy.is_some()
     }
 
     fn limit(&self, window: &Window) -> u32 {

@@ -11,6 +11,7 @@ use super::released::Marks;
 use super::scan::Scan;
 use super::stop::Membership;
 use super::streams::Streams;
+use super::tenants::Takes;
 use super::trim::Trim;
 use super::wake::Role;
 use crate::id::BrokerId;
@@ -32,6 +33,7 @@ pub(super) struct Reader {
     pub(super) registration: Registration,
     pub(super) streams: Streams,
     pub(super) fetch: Fetch,
+    pub(super) takes: Takes,
     pub(super) crowd: Crowd,
     pub(super) role: Role,
     pub(super) claims: Claims,
@@ -57,6 +59,7 @@ impl Reader {
             registration: Registration::default(),
             streams: Streams::default(),
             fetch: Fetch::default(),
+            takes: Takes::default(),
             crowd: Crowd::default(),
             role: Role::None,
             claims: Claims::default(),
@@ -75,6 +78,7 @@ impl Reader {
         self.session.on_unready(now);
         self.registration.on_broker_unready();
         self.claims.cancel_queued();
+        self.takes.on_broker_unready();
         self.disconnect_lease(now);
     }
 
@@ -93,8 +97,9 @@ impl Reader {
 
     /// Whether the latest replies show no work left on the broker.
     pub(super) fn is_drained(&self) -> bool {
+        let is_empty = self.fetch.found_nothing() && self.takes.found_nothing();
         // A broker that refuses reads must not delay its own removal.
-        let nothing_found = self.fetch.found_nothing() || self.registration.is_backing_off() || self.owns_nothing();
+        let nothing_found = is_empty || self.registration.is_backing_off() || self.owns_nothing();
         let nothing_pending = self.claims.is_idle() && !self.scan.found_pending_elsewhere();
         let nothing_waits = self.buckets.are_empty();
         // A member of a crowd does not scan or poll regularly, so its findings may be out of date.

@@ -159,6 +159,7 @@ impl Consumer {
     fn detach_reader(&mut self, broker: BrokerId, cx: &mut Cx<'_>) -> Option<u32> {
         let at = self.readers.by_broker.remove(broker)?;
         self.lose_read(at, cx);
+        self.on_take_orphan(at);
         self.on_claim_orphan(at, cx.now.mono);
         self.readers.get_mut(at)?.detach(cx.now.mono);
         Some(at)

@@ -319,7 +319,8 @@ impl Consumer {
     /// registry lacks the group, as after a failover: the group's retries and dead letters may be lost too.
     pub(super) fn register(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at) else { return };
-        for (key, stream, seen) in reader.streams.positions() {
+        // Tenant queues deliver out of stream order, so entries before the last one may be unfinished.
+        for (key, stream, seen) in reader.streams.positions().filter(|_| self.tenancy.is_none()) {
             let unsettled = deliveries
                 .iter()
                 .filter(|(_, held)| held.sub == self.id && held.reader == at && held.stream == stream)

@@ -19,6 +19,8 @@ impl Consumer {
             TopicTag::Rejoin => {}
             TopicTag::PartitionCount => self.on_partition_count(at, reply, cx),
             TopicTag::Read => self.on_read(at, reply, deliveries, cx),
+            TopicTag::Take { visits } => self.on_taken(at, visits, reply, deliveries, cx),
+            TopicTag::FreeHandled(stream) => self.on_freed(at, stream, reply, cx),
             TopicTag::Positions => self.on_positions(at, reply, cx),
             TopicTag::Watch => self.on_watched(at, reply, deliveries, cx),
             TopicTag::Follow => self.on_woken(at, reply, cx),
@@ -78,7 +80,8 @@ impl Consumer {
                 }
             }
             TopicTag::Leave => self.on_left(at, cx),
-            TopicTag::Trim(_) => self.on_trim_orphan(at),
+            TopicTag::Take { .. } => self.on_take_orphan(at),
+            TopicTag::Trim(_) | TopicTag::FreeHandled(_) => self.on_trim_orphan(at),
             TopicTag::Type(_) => {
                 if let Some(reader) = self.readers.get_mut(at) {
                     reader.registration.on_type_orphan();

@@ -15,7 +15,7 @@ use crate::key;
 use crate::mutant::Mutant;
 use crate::name::is_consumer_name;
 use crate::reply::{ErrorClass, Reply, View};
-use crate::script::{FREE, Script};
+use crate::script::{FREE, Script, WAITING};
 use crate::time::Mono;
 
 /// A consumer with no pending entries is deleted from the group after this idle time.
@@ -163,19 +163,19 @@ impl Consumer {
             // The counts come from the server, so the sum must not overflow.
             *sum = count.saturating_add(*sum);
             reap |= pending == 0 && name != FREE && name != &*own && idle_ms >= REAP_AFTER_MS;
-            if pending == 0 || name == &*own {
+            if pending == 0 || name == &*own || (name == WAITING && self.tenancy.is_some()) {
                 continue;
             }
             // Other programs' workers renew nothing, and one that keeps reading may have given up on an entry. Most of
             // these claims find nothing, so they raise no alarm.
-            if is_adopted && !is_excused && name != FREE && !is_consumer_name(name) {
+            if is_adopted && !is_excused && ![FREE, WAITING].contains(&name) && !is_consumer_name(name) {
                 is_any_busy = true;
                 reader.claims.enqueue(Job::new(stream, name.into(), claim_idle_ms));
                 claims |= u64::try_from(idle_ms).unwrap_or(0) >= claim_idle_ms;
                 continue;
             }
             let min_idle_ms = match name {
-                FREE => 0,
+                FREE | WAITING => 0,
                 _ if cx.mutant(Mutant::ClaimAlive) => 0,
                 // This member owns the partition. A former owner's read arrived after its lease had expired.
                 _ if exclusive => 0,
@@ -220,7 +220,7 @@ impl Consumer {
             return;
         }
         let excess = pending.saturating_sub(held).saturating_sub(unsettled);
-        let under_way = reader.fetch.reserved() + reader.claims.reserved();
+        let under_way = reader.fetch.reserved() + reader.claims.reserved() + reader.takes.reserved();
         let now = (excess, reader.scan.fetched);
         let found = reader.scan.streams.get_mut(stream as usize);
         let before = found.map(|found| core::mem::replace(&mut found.unexplained, now));

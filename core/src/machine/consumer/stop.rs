@@ -144,7 +144,8 @@ impl Consumer {
                 continue;
             }
             waiting = true;
-            let quiet = reader.fetch.is_idle() && !reader.claims.is_running() && reader.outbox.is_empty();
+            let is_fetching = !reader.fetch.is_idle() || reader.claims.is_running() || reader.takes.is_running();
+            let quiet = !is_fetching && reader.outbox.is_empty();
             let is_member = reader.membership == Membership::Member;
             if quiet && reader.session.is_ready() && is_member && self.end_lease(at, cx.now.mono) {
                 self.leave(at, cx);

@@ -18,6 +18,7 @@ use super::streams::is_retry_stream;
 use super::{Consumer, Task};
 use crate::command::{By, Command};
 use crate::effect::{Cx, Effect, Route, TopicTag};
+use crate::key;
 use crate::mutant::Mutant;
 use crate::name::fnv1a;
 use crate::output::{Event, Warning};
@@ -26,6 +27,12 @@ use crate::session::report_trim;
 use crate::time::Mono;
 use crate::topic::retention::{Trimmed, VersionedRetention, YOUNG_MS};
 
+const FREE_HANDLED: &str = concat!(
+    include_str!("../../scripts/lib/namespace.lua"),
+    include_str!("../../scripts/lib/memory.lua"),
+    include_str!("../../scripts/lib/padded.lua"),
+    include_str!("../../scripts/free_handled.lua")
+);
 /// The average time from an acknowledgement to the trim that it causes.
 const PERIOD: Duration = Duration::from_secs(10);
 /// After this many acknowledgements, the trim does not wait for the period.
@@ -196,10 +203,32 @@ impl Consumer {
         }
         match trimmed {
             Trimmed::Removed { .. } if trimmed.is_unfinished() => self.trim_stream(at, stream, cx),
+            Trimmed::Removed { .. } if self.tenancy.is_some() => self.free_handled(at, stream, cx),
             // A registered group does not exist on the stream. Registering creates it.
             Trimmed::Missing if self.readers.get(at).is_some_and(Reader::is_live) => self.ensure(at, cx),
             Trimmed::Removed { .. } | Trimmed::Missing | Trimmed::Nothing => self.trim_urgent(at, cx),
         }
+    }
+
+    /// Deletes the handled entries that a trim has left, because older ones wait in [tenant queues](super::tenants).
+    fn free_handled(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at) else { return };
+        let Some(source) = reader.streams.key(stream).cloned() else { return };
+        reader.trim.outstanding += 1;
+        let (topic, is_retry) = (self.spec.topic.name(), is_retry_stream(stream));
+        let taken = key::taken(topic, &self.spec.group, stream);
+        let keys = [taken, source, key::groups(topic), key::meta(topic)];
+        let (keys, young_ms) = if is_retry { (&keys[..2], 0) } else { (&keys[..], YOUNG_MS) };
+        let script = Command::script(FREE_HANDLED, keys, &[&alloc::format!("{young_ms}")]);
+        self.command(at, script, TopicTag::FreeHandled(stream), cx);
+    }
+
+    pub(super) fn on_freed(&mut self, at: u32, stream: u16, reply: &Reply, cx: &mut Cx<'_>) {
+        if matches!(reply, Reply::Error(_)) {
+            return self.on_trimmed(at, stream, reply, cx);
+        }
+        self.on_trim_orphan(at);
+        if matches!(reply, Reply::Int(1)) { self.free_handled(at, stream, cx) } else { self.trim_urgent(at, cx) }
     }
 
     pub(super) fn on_trim_orphan(&mut self, at: u32) {

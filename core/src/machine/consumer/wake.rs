@@ -69,6 +69,7 @@ impl Consumer {
             return self.on_crowd_refused(at, error, cx);
         }
         let Some(reader) = self.readers.get_mut(at) else { return };
+        reader.takes.on_waited(false);
         let wake_up = reply.view().items().and_then(|mut parts| parts.nth(1)?.as_str()).unwrap_or_default();
         let mut words = wake_up.split(' ');
         match (words.next(), words.next().and_then(|number| number.parse::<i64>().ok())) {
@@ -96,12 +97,14 @@ impl Consumer {
     pub(super) fn pass_on(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at).filter(|reader| reader.role != Role::None) else { return };
         let role = core::mem::take(&mut reader.role);
-        let next = reader.fetch.watch.next_stream();
+        let next = reader.fetch.watch.next_stream().or(reader.takes.is_wanted().then_some(0));
         let term = role.term_left(reader.session.server_ms(cx.now.mono));
         let surplus = reader.fetch.watch.hand_over(term.is_some());
         let (mut watcher, mut helper) = (None, next);
         if let (Role::Watcher(deadline), Some(_)) = (role, term) {
-            (watcher, helper) = (Some(watch_word(deadline, reader.fetch.watch.positions())), surplus);
+            // Without positions, the next watcher looks at the tenant queues first.
+            let positions = if reader.takes.found_nothing() { reader.fetch.watch.positions() } else { &[] };
+            (watcher, helper) = (Some(watch_word(deadline, positions)), surplus);
         }
         let wake_ups: Vec<String> = watcher.into_iter().chain(helper.map(|stream| format!("read {stream}"))).collect();
         self.push_wake_ups(at, &wake_ups, cx);

@@ -163,6 +163,21 @@ impl Watch {
         self.hits.front().map(|hit| hit.stream).or(self.found.first().copied())
     }
 
+    // ---- with tenant queues, whose takes find the entries and the positions ----
+
+    /// Returns whether a stream may have new entries since the last call.
+    pub(super) fn take_news(&mut self) -> bool {
+        let has_news = self.round == Round::Unknown || self.has_work();
+        self.hits.clear();
+        self.round = Round::First;
+        has_news
+    }
+
+    pub(super) fn set_positions(&mut self, positions: &[(u16, StreamId)]) {
+        self.positions.clear();
+        positions.iter().for_each(|(stream, id)| self.set_position(*stream, Some(*id)));
+    }
+
     // ---- steps ----
 
     /// Chooses the next command for the `readable` streams, which are in ascending order. Reads at most `free` streams.
@@ -214,7 +229,7 @@ impl Watch {
         }
     }
 
-    fn position(&self, stream: u16) -> Option<StreamId> {
+    pub(super) fn position(&self, stream: u16) -> Option<StreamId> {
         self.positions.get(stream as usize).copied().flatten()
     }
 
@@ -316,21 +331,20 @@ impl Consumer {
                 let peek = Command::words(words.chain(ids.iter().map(|id| &**id)));
                 self.send_unreserved(at, peek, TopicTag::Watch, cx);
             }
-            Step::Watch => {
-                // A retry stream that is not known to exist is watched too, so that its first entry is not left waiting.
-                let absent = reader.streams.absent().map(|(_, stream)| stream).filter(|_| !reader.exclusive);
-                let from = reader.positioned(&readable.into_iter().chain(absent).collect::<Vec<_>>());
-                let block_ms = reader.block_ms(cx).min(term.filter(|_| !is_alone).unwrap_or(u32::MAX));
-                self.send_unreserved(
-                    at,
-                    Command::Read(Read { count: PEEK, block_ms, from }.into()),
-                    TopicTag::Watch,
-                    cx,
-                );
-            }
+            Step::Watch => self.send_watch(at, term.filter(|_| !is_alone), cx),
             Step::Follow => self.follow(at, had_credit, cx),
             Step::AwaitCredit => {}
         }
+    }
+
+    /// Waits for entries after the positions, for no longer than a watcher's `term_ms`.
+    pub(super) fn send_watch(&mut self, at: u32, term_ms: Option<u32>, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get(at) else { return };
+        // A retry stream that is not known to exist is watched too, so that its first entry is not left waiting.
+        let absent = reader.streams.absent().filter(|_| !reader.exclusive);
+        let from = reader.positioned(&reader.readable().chain(absent).map(|(_, stream)| stream).collect::<Vec<_>>());
+        let block_ms = reader.block_ms(cx).min(term_ms.unwrap_or(u32::MAX));
+        self.send_unreserved(at, Command::Read(Read { count: PEEK, block_ms, from }.into()), TopicTag::Watch, cx);
     }
 
     pub(super) fn on_positions(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
@@ -361,6 +375,7 @@ impl Consumer {
         let absent: Vec<u16> =
             entries.iter().map(|(stream, _)| *stream).filter(|of| !reader.streams.exists(*of)).collect();
         reader.fetch.watch.on_peeked(entries);
+        reader.takes.on_waited(self.tenancy.is_some());
         for stream in absent {
             self.open_retry_stream(at, stream, cx);
         }

@@ -112,7 +112,7 @@ impl Consumer {
     /// reader.
     pub(super) fn take_over(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at) else { return };
-        if !reader.is_live() || self.stop.is_some() {
+        if !reader.is_live() || self.stop.is_some() || reader.takes.is_running() {
             return;
         }
         let Some(leases) = &reader.leases else { return };
@@ -149,6 +149,7 @@ impl Consumer {
             let was_taken = core::mem::replace(&mut held.taken[usize::from(is_retry_stream(stream))], true);
             if !was_taken
                 && self.spec.order != Order::None
+                && self.tenancy.is_none()
                 && let Some(reader) = self.readers.get_mut(at)
             {
                 reader.begin_catch_up(stream);
@@ -159,7 +160,7 @@ impl Consumer {
 
     /// Gives up the draining partitions that have no work left. Returns whether there were any.
     pub(super) fn release_drained(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) -> bool {
-        let Some(reader) = self.readers.get(at) else { return false };
+        let Some(reader) = self.readers.get(at).filter(|reader| !reader.takes.is_running()) else { return false };
         let Some(leases) = &reader.leases else { return false };
         let is_left = |partition: u32| {
             let held = |(_, held): (DeliveryId, &Held)| {

@@ -250,14 +250,21 @@ mod controls {
 
     /// The sorted set of the limits and the tracking of running consumers, scored by expiry.
     pub(crate) const CONTROLS: &str = "streaming:mq:controls";
+    /// The sorted set of the views of the fleet that workers with limits have, scored by expiry.
+    pub(crate) const VIEWS: &str = "streaming:mq:views";
+    /// The sorted set of the groups that have reached a limit, as `TOPIC GROUP`, scored by expiry.
+    pub(crate) const THROTTLED: &str = "streaming:mq:throttled";
     /// The sorted set of schedules as `TOPIC:NAME`, scored by the last time that a scheduler ran.
     pub(crate) const SCHEDULES: &str = "streaming:mq:schedules";
     /// A `SCAN` pattern for all [`job`] keys and [`cancel_marks`].
     pub(crate) const JOBS: &str = "streaming:mq:job:*";
 
-    /// The hash of a concurrency limit's permits, by consumer.
-    pub(crate) fn permits(limit: &str) -> Key {
-        format!("streaming:mq:limit:{limit}:permits").into()
+    /// The hash of a concurrency limit's permits by worker, for all messages or for the tenant that has this digest.
+    pub(crate) fn permits(limit: &str, digest: Option<MessageId>) -> Key {
+        match digest {
+            Some(digest) => format!("streaming:mq:limit:{limit}:permits:{digest}").into(),
+            None => format!("streaming:mq:limit:{limit}:permits").into(),
+        }
     }
 
     /// The hash of a rate limit's tokens, for all messages or for those whose key or header has this digest.

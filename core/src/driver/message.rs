@@ -313,6 +313,11 @@ impl Queue {
         Poll::Pending
     }
 
+    /// Records that a loop that has found the queue empty would take this many deliveries.
+    pub(crate) fn want(&self, count: usize) {
+        self.state.lock().wanted = count;
+    }
+
     /// Whether the application wants more than the subscription's gate has seen, so that the driver must be woken.
     pub(crate) fn has_new_demand(&self) -> bool {
         let mut state = self.state.lock();

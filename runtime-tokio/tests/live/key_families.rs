@@ -132,7 +132,8 @@ async fn use_topic(client: &Client, server: &Redis) -> BTreeSet<String> {
 
 async fn use_controls(client: &Client, server: &Redis) -> BTreeSet<String> {
     let topic = client.topic("t");
-    let (shared, keyed) = (Limit::new("all").rate(0.001).concurrency(1), Limit::new("each").rate(0.001).per_key());
+    let (shared, keyed) =
+        (Limit::new("all").rate(0.001).concurrency(1), Limit::new("each").rate(0.001).concurrency_each(1).per_key());
     let group = topic.group("g2").start(Start::Now).partitioned().limit(shared).unwrap().limit(keyed).unwrap();
     let mut jobs = group.subscribe().await.unwrap();
     topic.send(Message::new("x").key("k")).await.unwrap();
@@ -142,7 +143,7 @@ async fn use_controls(client: &Client, server: &Redis) -> BTreeSet<String> {
         .run_until(eventually(|| keys(server), |keys| keys.contains("streaming:mq:recur:t:n")), |_| "x")
         .await
         .unwrap();
-    let seen = keys(server);
+    let seen = eventually(|| keys(server), |keys| keys.contains("streaming:mq:throttled")).await;
     job.done();
     jobs.close(HOUR).await.unwrap();
     seen

@@ -174,7 +174,8 @@ impl Group {
     /// number of cores for [`run_blocking`](Self::run_blocking).
     ///
     /// For [`subscribe`](Self::subscribe), this is how many jobs your loop is expected to hold at once. The default is
-    /// 1, and it grows when the loop asks for more.
+    /// 1, and it grows when the loop asks for more. When the loop asks for a job, a [`limit`](Self::limit) grants up to this
+    /// many together.
     pub fn concurrency(mut self, handlers: u32) -> Self {
         self.capacity.concurrency = Some(handlers);
         self
@@ -456,7 +457,7 @@ impl Subscription {
         poll_fn(|cx| self.jobs.poll_ready(cx)).await;
     }
 
-    /// Returns whether fetched messages are waiting for a [limit](Group::limit) or a [pool](Group::pool). If so, a timeout on
+    /// Returns whether messages are waiting for a [limit](Group::limit) or a [pool](Group::pool). If so, a timeout on
     /// [`next`](Self::next) does not mean that the topic is empty.
     #[must_use]
     pub fn has_waiting(&self) -> bool {

@@ -8,15 +8,16 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::Source;
+use super::admission::{AllowanceId, Grants};
 use super::final_records::FinalRecords;
 use super::io::{GateTag, Io, Tag};
 use super::tracking::{self, BATCH, MAX_TEXT, REFRESH, Record};
+use super::waiting::Waiting;
 use crate::diagnostic::Diagnostic;
 use crate::driver::message::{Decision, Queue};
 use crate::id::{BrokerId, DeliveryId};
 use crate::name::MessageId;
 use crate::op::Verdict;
-use crate::output::Delivery;
 use crate::sync::Arc;
 use crate::time::Mono;
 use crate::topic::run::Run;
@@ -41,6 +42,9 @@ struct Job {
     /// `None` unless the job is tracked.
     id: Option<(MessageId, Run)>,
     broker: BrokerId,
+    grants: Grants,
+    /// `None` unless it has one of its tenant's permits.
+    tenant: Option<Vec<u8>>,
     attempt: u32,
     started: Mono,
     progress: Option<u8>,
@@ -54,6 +58,8 @@ pub(super) struct Admitted {
     source: Arc<Source>,
     queue: Arc<Queue>,
     jobs: BTreeMap<DeliveryId, Job>,
+    /// The tenants whose permits were freed since the last pass.
+    freed: Vec<(BrokerId, Vec<u8>)>,
     refresh_at: Option<Mono>,
 }
 
@@ -93,7 +99,13 @@ impl Job {
 
 impl Admitted {
     pub(super) fn new(source: &Arc<Source>, queue: &Arc<Queue>) -> Self {
-        Self { source: Arc::clone(source), queue: Arc::clone(queue), jobs: BTreeMap::new(), refresh_at: None }
+        Self {
+            source: Arc::clone(source),
+            queue: Arc::clone(queue),
+            jobs: BTreeMap::new(),
+            freed: Vec::new(),
+            refresh_at: None,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -109,9 +121,11 @@ impl Admitted {
     }
 
     /// Passes messages to the application.
-    pub(super) fn admit(&mut self, mut deliveries: Vec<Delivery>, now: Mono) {
-        for delivery in &deliveries {
-            let id = self.source.tracked(delivery);
+    pub(super) fn admit(&mut self, messages: Vec<Waiting>, now: Mono) {
+        let mut deliveries = Vec::with_capacity(messages.len());
+        for Waiting { delivery, grants, .. } in messages {
+            let id = self.source.tracked(&delivery);
+            let tenancy = self.source.tenancy.as_ref().filter(|_| grants.has_tenant_permit());
             if id.is_some() {
                 self.refresh_at.get_or_insert(now + REFRESH);
             }
@@ -119,6 +133,8 @@ impl Admitted {
             let job = Job {
                 id,
                 broker,
+                grants,
+                tenant: tenancy.map(|tenancy| tenancy.tenant_of(&delivery)),
                 attempt,
                 started: now,
                 progress: None,
@@ -127,6 +143,7 @@ impl Admitted {
                 is_settled: false,
             };
             self.jobs.insert(delivery.delivery, job);
+            deliveries.push(delivery);
         }
         self.queue.push(&mut deliveries, &mut Vec::new());
     }
@@ -167,7 +184,7 @@ impl Admitted {
         }
         job.is_settled = true;
         if has_returned {
-            self.jobs.remove(&delivery);
+            self.freed.extend(self.jobs.remove(&delivery).and_then(|job| Some((job.broker, job.tenant?))));
             self.source.signals.forget(delivery);
         }
         decision
@@ -193,9 +210,14 @@ impl Admitted {
         true
     }
 
-    /// Stops all handlers, because their permits of the limit `name` have expired.
-    pub(super) fn on_permits_lost(&mut self, name: &str, records: &mut FinalRecords, io: &mut Io<'_>) {
-        let all: Vec<DeliveryId> = self.jobs.keys().copied().collect();
+    /// Lets the tenants go on whose jobs have ended. The calls that return their permits must have been sent.
+    pub(super) fn resume_tenants(&mut self, io: &mut Io<'_>) {
+        self.freed.drain(..).for_each(|(broker, tenant)| io.engine.resume_tenant(self.source.sub, broker, &tenant));
+    }
+
+    /// Stops the handlers whose permits of the limit `name` have expired.
+    pub(super) fn on_permits_lost(&mut self, of: AllowanceId, name: &str, records: &mut FinalRecords, io: &mut Io<'_>) {
+        let all: Vec<_> = self.jobs.iter().filter(|(_, job)| job.grants.has_permit_of(of)).map(|(id, _)| *id).collect();
         let count = all.into_iter().filter(|job| self.interrupt(*job, Interruption::PermitLost, records, io)).count();
         if count > 0 {
             let message = format!("no broker has renewed the permits of the limit {name}; handlers cancelled: {count}");

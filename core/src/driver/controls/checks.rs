@@ -5,13 +5,12 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::Source;
 use super::final_records::FinalRecords;
 use super::io::{GateTag, Io, Tag};
 use super::script::{Fault, Response};
-use super::tokens::Tokens;
 use super::tracking::{self, Record};
 use super::waiting::{Waiting, set_counted};
+use super::{Limit, Source};
 use crate::diagnostic::Diagnostic;
 use crate::id::{BrokerId, DeliveryId};
 use crate::sync::Arc;
@@ -35,7 +34,6 @@ struct Check {
     messages: Vec<Waiting>,
     /// The messages whose records were written, in that order.
     tracked: Vec<DeliveryId>,
-    tokens_at: Option<Mono>,
     replies_due: usize,
     has_failed: bool,
 }
@@ -50,7 +48,7 @@ pub(super) struct Checked {
 
 impl Checks {
     pub(super) fn new(source: &Arc<Source>) -> Self {
-        let intervals = source.settings.limits.iter().filter_map(Tokens::new).map(|tokens| tokens.time_of(1));
+        let intervals = source.settings.limits.iter().filter_map(Limit::per_second).map(|rate| rate.time_of(1));
         let (token_life, least_life) = (TOKEN_LIFE[0], intervals.min().unwrap_or_default() / 10);
         Self { source: Arc::clone(source), open: BTreeMap::new(), started: 0, token_life, least_life, fault: None }
     }
@@ -70,13 +68,10 @@ impl Checks {
     }
 
     /// Checks messages that have passed the limits. With `needs_round_trip`, even counted messages wait for a reply.
-    pub(super) fn begin(
-        &mut self,
-        (messages, tokens_at): (Vec<Waiting>, Option<Mono>),
-        needs_round_trip: bool,
-        out: &mut Checked,
-        io: &mut Io<'_>,
-    ) {
+    pub(super) fn begin(&mut self, messages: Vec<Waiting>, needs_round_trip: bool, out: &mut Checked, io: &mut Io<'_>) {
+        if !needs_round_trip && self.source.settings.track.is_none() && messages.iter().all(Waiting::is_counted) {
+            return self.end(messages, false, out, io.now.mono);
+        }
         let mut by_broker: BTreeMap<BrokerId, Vec<Waiting>> = BTreeMap::new();
         messages.into_iter().for_each(|message| by_broker.entry(message.delivery.broker).or_default().push(message));
         for mut messages in by_broker.into_values() {
@@ -92,7 +87,7 @@ impl Checks {
             let is_sent = tracking::write(&records, Tag::Gate(source.sub, GateTag::Start(number)), io).is_some();
             let has_failed = !is_sent && !records.is_empty();
             let replies_due = counts + usize::from(has_second) + usize::from(is_sent);
-            self.open.insert(number, Check { messages, tracked, tokens_at, replies_due: replies_due + 1, has_failed });
+            self.open.insert(number, Check { messages, tracked, replies_due: replies_due + 1, has_failed });
             self.on_reply(number, out, io.now.mono);
         }
     }
@@ -121,10 +116,15 @@ impl Checks {
         let Some(check) = self.open.get_mut(&number) else { return };
         check.replies_due -= 1;
         let Some(check) = (check.replies_due == 0).then(|| self.open.remove(&number)).flatten() else { return };
-        let age = check.tokens_at.map_or(Duration::ZERO, |at| now.since(at));
-        let is_valid = !check.has_failed && age <= self.token_life.max(self.least_life);
+        self.end(check.messages, check.has_failed, out, now);
+    }
+
+    fn end(&mut self, messages: Vec<Waiting>, has_failed: bool, out: &mut Checked, now: Mono) {
+        let tokens_at = messages.iter().filter_map(|message| message.grants.tokens_at()).min();
+        let age = tokens_at.map_or(Duration::ZERO, |at| now.since(at));
+        let is_valid = !has_failed && age <= self.token_life.max(self.least_life);
         // Distant brokers always take long.
         self.token_life = (age * 2).clamp(TOKEN_LIFE[0], TOKEN_LIFE[1]);
-        if is_valid { &mut out.passed } else { &mut out.failed }.extend(check.messages);
+        if is_valid { &mut out.passed } else { &mut out.failed }.extend(messages);
     }
 }

@@ -21,6 +21,8 @@ use crate::time::Mono;
 const BATCH_BYTES: usize = 1 << 20;
 /// The longest time for which copied records wait for their store, which may never return.
 const STORE_WAIT: Duration = Duration::from_secs(600);
+/// A shorter wait for a limit is not worth a write.
+const LONG_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct FinalRecords {
@@ -80,6 +82,14 @@ impl FinalRecords {
         let had_it = io.engine.snooze(io.now, delivery.delivery, wait, false).is_ok();
         self.queued.extend(Record::of(source, delivery, "waiting").filter(|_| had_it).map(|of| Record { wait, ..of }));
         had_it
+    }
+
+    /// Returns a job to its tenant queue, and records a long wait.
+    pub(super) fn put_back(&mut self, source: &Arc<Source>, delivery: &Delivery, wait: Duration, io: &mut Io<'_>) {
+        if wait >= LONG_WAIT && io.engine.is_in_flight(delivery.delivery) {
+            self.queued.extend(Record::of(source, delivery, "waiting").map(|record| Record { wait, ..record }));
+        }
+        io.engine.put_back(io.now, delivery.delivery, wait);
     }
 
     /// Writes the records, oldest first. A late one cannot undo the end of a run.

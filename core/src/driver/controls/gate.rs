@@ -1,8 +1,7 @@
 //! The gate of one subscription: holds its deliveries back until they may start.
 //!
-//! A message waits for the application's demand and a [pool](super::pool) slot, passes the [limits](super::limiter) and the
-//! [start check](super::checks), and is then [admitted](super::admitted). It has its slot and its permits from its round
-//! until its handler returns.
+//! A message waits for the worker's [admission](super::admission), passes the [start check](super::checks), and is then
+//! [admitted](super::admitted). It has its slot and its permits until its handler returns.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -10,12 +9,12 @@ use core::mem;
 use core::time::Duration;
 
 use super::Source;
+use super::admission::{Admission, AllowanceId, Fate, Grants, Needs, Offer, Plan, RETRY};
 use super::admitted::{Admitted, UNSTARTED};
 use super::checks::{Checked, Checks};
 use super::final_records::FinalRecords;
 use super::io::{GateTag, Io, Tag};
-use super::limiter::{Decided, Limiter, RETRY};
-use super::pool::Member;
+use super::pair::RecordBrokers;
 use super::presence::Presence;
 use super::screen::Screen;
 use super::script::Response;
@@ -25,13 +24,12 @@ use crate::diagnostic::Diagnostic;
 use crate::driver::message::Queue;
 use crate::engine::Engine;
 use crate::id::DeliveryId;
-use crate::op::{Order, Prefetch};
+use crate::name::fnv1a;
+use crate::op::{Mode, Order, Prefetch};
 use crate::output::Delivery;
 use crate::sync::Arc;
 use crate::time::Mono;
 
-/// A round that takes longer counts as a wait.
-const SLOW_ROUND: Duration = Duration::from_millis(100);
 /// How long a pool keeps slots free for the next read of a member that has a backlog.
 const NEXT_READ: Duration = Duration::from_millis(20);
 /// The most time between the end of a snooze and the delivery.
@@ -45,19 +43,20 @@ pub(super) struct Gate {
     queue: Arc<Queue>,
     queued: Queued,
     waiting: VecDeque<Waiting>,
-    /// The messages of an ordered group that are over the rate of their key, each with the end of its wait.
-    postponed: Vec<(Mono, Waiting)>,
+    /// How many of them have reserved a handler. They are the first.
+    reserved: usize,
+    /// The free handlers and the number of messages for the next offer.
+    offered: (usize, usize),
     /// The expired messages, until the next pass.
     expired: Vec<Waiting>,
     /// `None` unless the group has both tracking and a rate.
     screen: Option<Screen>,
-    limiter: Limiter,
-    /// The messages between the limits and the start check, with the time of their tokens.
-    cleared: Vec<(Vec<Waiting>, Option<Mono>)>,
+    /// The messages between the admission and the start check.
+    cleared: Vec<Waiting>,
     checks: Checks,
     admitted: Admitted,
     presence: Presence,
-    /// No round begins until then, after a start check has failed.
+    /// No message is offered until then, after a start check has failed.
     closed_until: Mono,
     /// When the last message that the gate has snoozed should be back.
     snoozed_until: Mono,
@@ -67,6 +66,8 @@ pub(super) struct Gate {
     backlog: (bool, Mono),
     /// The application's prefetch settings, and those that the engine has.
     prefetch: (Prefetch, Prefetch),
+    /// Tenants wait for their limits on the brokers.
+    has_waits: bool,
     is_leaving: bool,
 }
 
@@ -75,12 +76,12 @@ impl Gate {
         let source = Arc::new(source);
         let has_rate = source.settings.limits.iter().any(|limit| limit.per_second().is_some());
         Self {
-            queued: Queued::default(),
+            queued: Queued::new(&source),
             waiting: VecDeque::new(),
-            postponed: Vec::new(),
+            reserved: 0,
+            offered: (0, 0),
             expired: Vec::new(),
             screen: (has_rate && source.settings.track.is_some()).then(Screen::default),
-            limiter: Limiter::new(&source.settings.limits, &source),
             cleared: Vec::new(),
             checks: Checks::new(&source),
             admitted: Admitted::new(&source, &queue),
@@ -90,14 +91,11 @@ impl Gate {
             review_at: None,
             backlog: (false, Mono(0)),
             prefetch: (prefetch, prefetch),
+            has_waits: false,
             is_leaving: false,
             source,
             queue,
         }
-    }
-
-    pub(super) fn source(&self) -> &Source {
-        &self.source
     }
 
     pub(super) fn admitted(&mut self) -> &mut Admitted {
@@ -105,34 +103,40 @@ impl Gate {
     }
 
     /// Why no message can start, if the brokers reply with errors.
-    pub(super) fn fault(&self) -> Option<&Diagnostic> {
-        self.limiter.fault().or(self.checks.fault()).filter(|_| self.source.signals.is_holding())
+    pub(super) fn fault<'a>(&'a self, admission: &'a Admission) -> Option<&'a Diagnostic> {
+        admission.fault(self.source.sub).or(self.checks.fault()).filter(|_| self.source.signals.is_holding())
     }
 
     pub(super) fn set_prefetch(&mut self, prefetch: Prefetch) {
         self.prefetch.0 = prefetch;
     }
 
-    pub(super) fn on_delivery(&mut self, delivery: Delivery, engine: &Engine, now: Mono) {
+    /// A hash of a message's tenant queue, which is the same in all workers.
+    pub(super) fn queue_of(&self, delivery: &Delivery, brokers: &RecordBrokers) -> u64 {
+        let Source { tenancy: Some(tenancy), .. } = &*self.source else { return 0 };
+        let names = [self.source.topic().as_bytes(), self.source.group().as_bytes(), &tenancy.tenant_of(delivery)];
+        let partition = if self.source.spec.mode == Mode::Partitioned { delivery.partition } else { 0 };
+        let index = brokers.store_of(delivery.broker).unwrap_or(0) ^ u64::from(partition);
+        names.iter().fold(index, |hash, name| hash.rotate_left(16) ^ fnv1a(name))
+    }
+
+    pub(super) fn on_delivery(&mut self, delivery: Delivery, needs: Needs, engine: &Engine, now: Mono) {
         self.backlog.0 = engine.had_waited(delivery.delivery);
         let has_expired = self.source.settings.track.is_some() && engine.has_expired(&delivery, now);
-        let message = self.queued.on_delivery(delivery, now);
+        let message = self.queued.on_delivery(delivery, needs, now);
         if has_expired { self.expired.push(message) } else { self.waiting.push_back(message) }
     }
 
-    /// Whether the engine has fetched messages without delivering them.
+    /// Whether the engine has fetched messages without delivering them, or has news of waiting tenants.
     pub(super) fn has_news(&self, engine: &Engine) -> bool {
-        self.source.settings.may_hold() && self.queued.has_grown(self.source.sub, engine)
+        let has_waits = || self.source.tenancy.is_some() && engine.has_waiting_tenants(self.source.sub);
+        self.source.settings.may_hold()
+            && (self.queued.has_grown(self.source.sub, engine) || has_waits() != self.has_waits)
     }
 
-    /// The messages that have passed the limits and have not been admitted.
-    fn starting(&self) -> usize {
-        self.cleared.iter().map(|(messages, _)| messages.len()).sum::<usize>() + self.checks.len()
-    }
-
-    /// The messages that have a slot and permits, without those of the current round.
-    fn used(&self) -> usize {
-        self.starting() + self.admitted.len()
+    /// The messages that have a slot and permits.
+    fn running(&self) -> usize {
+        self.checks.len() + self.admitted.len()
     }
 
     pub(super) fn on_response(
@@ -142,12 +146,8 @@ impl Gate {
         records: &mut FinalRecords,
         io: &mut Io<'_>,
     ) {
-        let (mut decided, mut checked) = (Decided::default(), Checked::default());
+        let mut checked = Checked::default();
         match tag {
-            GateTag::Round(number, index) => {
-                self.limiter.on_response((number, index), response, self.used(), &mut decided, io);
-            }
-            GateTag::Renewal(step) => self.limiter.on_renewed(step, response),
             GateTag::Counts(number) => self.checks.on_reply(number, &mut checked, io.now.mono),
             GateTag::Start(number) | GateTag::Marks(number) => {
                 if matches!(tag, GateTag::Start(_)) {
@@ -179,37 +179,33 @@ impl Gate {
                 }
             }
         }
-        self.on_decided(decided, records, io);
         self.on_checked(checked, io.now.mono);
-    }
-
-    fn on_decided(&mut self, decided: Decided, records: &mut FinalRecords, io: &mut Io<'_>) {
-        self.cleared.extend(decided.passed);
-        self.put_back(decided.refused);
-        for (message, wait) in decided.postponed {
-            if self.source.spec.order == Order::None {
-                // A snooze is rounded down to milliseconds.
-                let after = wait.saturating_add(Duration::from_millis(1));
-                records.snooze(&self.source, &message.delivery, after, io);
-                self.snoozed_until = self.snoozed_until.max(io.now.mono + after + SNOOZE_LAG);
-            } else {
-                self.postponed.push((io.now.mono + wait, message));
-            }
-        }
     }
 
     fn on_checked(&mut self, checked: Checked, now: Mono) {
         if !checked.failed.is_empty() {
             self.closed_until = now + RETRY[usize::from(self.checks.fault().is_some())];
-            self.put_back(checked.failed);
+            self.requeue(checked.failed);
         }
         if !checked.passed.is_empty() {
-            self.admitted.admit(checked.passed.into_iter().map(|message| message.delivery).collect(), now);
+            self.admitted.admit(checked.passed, now);
         }
     }
 
-    fn put_back(&mut self, messages: Vec<Waiting>) {
-        messages.into_iter().rev().for_each(|message| self.waiting.push_front(message));
+    /// Makes messages wait for the admission again.
+    fn requeue(&mut self, messages: Vec<Waiting>) {
+        for mut message in messages.into_iter().rev() {
+            message.grants = Grants::default();
+            self.waiting.push_front(message);
+        }
+    }
+
+    /// Stops the messages whose permits of the limit `name` have expired.
+    pub(super) fn on_permits_lost(&mut self, of: AllowanceId, name: &str, records: &mut FinalRecords, io: &mut Io<'_>) {
+        self.admitted.on_permits_lost(of, name, records, io);
+        let has_lost = |message: &mut Waiting| message.grants.has_permit_of(of);
+        let starting = self.checks.messages_mut().flat_map(|messages| messages.extract_if(.., has_lost)).collect();
+        self.requeue(starting);
     }
 
     /// Releases the messages that `is_wanted` selects among those that are held back.
@@ -218,9 +214,7 @@ impl Gate {
         let mut waiting = Vec::from(mem::take(&mut self.waiting));
         let mut released: Vec<Waiting> = waiting.extract_if(.., is_it).collect();
         self.waiting = waiting.into();
-        released.extend(self.postponed.extract_if(.., |(_, message)| is_it(message)).map(|(_, message)| message));
-        let cleared = self.cleared.iter_mut().map(|(messages, _)| messages);
-        for messages in self.limiter.messages_mut().into_iter().chain(cleared).chain(self.checks.messages_mut()) {
+        for messages in self.checks.messages_mut() {
             released.extend(messages.extract_if(.., is_it));
         }
         self.settle_released(released, io);
@@ -241,40 +235,36 @@ impl Gate {
     /// Returns everything, because the subscription has ended.
     pub(super) fn close(mut self, records: &mut FinalRecords, io: &mut Io<'_>) {
         self.admitted.abandon(records);
-        self.limiter.abandon_round(io);
-        self.limiter.flush_permits(0, false, io);
         self.presence.remove(io);
     }
 
-    /// The first part of a pass: handles deadlines, and returns what the gate could start.
-    pub(super) fn prepare(&mut self, records: &mut FinalRecords, io: &mut Io<'_>) -> Member {
+    /// The first part of a pass: handles deadlines, and finds out what the gate can offer. `is_open` is about its limits.
+    pub(super) fn prepare(&mut self, is_open: impl Fn() -> bool, records: &mut FinalRecords, io: &mut Io<'_>) {
         let now = io.now.mono;
-        let due = self.postponed.extract_if(.., |(until, _)| *until <= now).map(|(_, message)| message).collect();
-        self.put_back(due);
-        let used = self.used() + self.limiter.in_round();
-        if let Some(name) = self.limiter.check_permits(used, io) {
-            self.admitted.on_permits_lost(name, records, io);
-            let cleared = self.cleared.iter_mut().map(|(messages, _)| messages);
-            let starting = self.limiter.messages_mut().into_iter().chain(cleared).chain(self.checks.messages_mut());
-            let starting = starting.flat_map(mem::take).collect();
-            self.put_back(starting);
-        }
         self.admitted.refresh(io);
         self.give_way(records, io);
-        let pool = self.source.settings.pool.as_ref();
-        let demand = self.queue.demand(pool.is_some()).saturating_sub(self.starting() + self.limiter.in_round());
-        let room = self.room(io).min(demand);
-        let (mut startable, mut expects_more) = match self.limiter.round_began() {
-            Some(began) => (0, now < began + SLOW_ROUND && !self.waiting.is_empty()),
-            None => (room.min(self.waiting.len()), room > self.waiting.len() && now < self.backlog.1),
-        };
-        if let Some(screen) = self.screen.as_mut().filter(|_| startable > 0) {
-            let passed = screen.passed(&self.waiting, &self.source, io);
-            (startable, expects_more) = (startable.min(passed), expects_more || passed < startable);
+        let demand = self.queue.demand(self.source.settings.pool.is_some()).saturating_sub(self.checks.len());
+        let handlers = if self.is_closed(io) { 0 } else { demand };
+        let mut count = 0;
+        while let Some(message) = self.waiting.get(count).filter(|_| count < handlers) {
+            if message.since < now && io.engine.has_expired(&message.delivery, now) {
+                self.expired.extend(self.waiting.remove(count));
+            } else {
+                count += 1;
+            }
         }
-        let (sub, weight, used) = (self.source.sub, pool.map_or(1, |(_, weight)| *weight), self.used());
-        let used = used + self.limiter.in_round();
-        Member { sub, weight, used, startable, expects_more, granted: 0, ahead: usize::MAX }
+        if let Some(screen) = self.screen.as_mut().filter(|_| count > self.reserved) {
+            let passed = if is_open() { screen.passed(&self.waiting, self.reserved, &self.source, io) } else { 0 };
+            count = count.min(self.reserved + passed);
+        }
+        self.offered = (handlers, count);
+    }
+
+    pub(super) fn offer(&self, now: Mono) -> Offer<impl Iterator<Item = &Needs>> {
+        let (free_handlers, count) = self.offered;
+        let messages = self.waiting.iter().take(count).map(|message| &message.needs);
+        let expects_more = count < self.waiting.len() || now < self.backlog.1;
+        Offer { sub: self.source.sub, free_handlers, running: self.running(), messages, expects_more }
     }
 
     /// Returns the waiting messages that would hold up a pause of the group or a drain. An ordered group would get them
@@ -300,58 +290,64 @@ impl Gate {
         }
     }
 
-    fn room(&self, io: &Io<'_>) -> usize {
+    fn is_closed(&self, io: &Io<'_>) -> bool {
         // The only ready broker may have lost a cancel mark in a failover.
         let needs_second = self.source.settings.track.is_some() && io.brokers.expects_second(io.now.mono);
-        if needs_second || io.now.mono < self.closed_until { 0 } else { self.limiter.room(self.used(), io) }
+        needs_second || io.now.mono < self.closed_until
     }
 
-    /// The second part: begins a round, and uncounts the messages that have to wait. Returns whether there were any.
-    pub(super) fn begin(&mut self, member: &Member, records: &mut FinalRecords, io: &mut Io<'_>) -> bool {
-        let now = io.now.mono;
-        if member.granted > 0 {
-            let mut messages: Vec<Waiting> = self.waiting.drain(..member.granted).collect();
-            let expired = messages.extract_if(.., |of| of.since < now && io.engine.has_expired(&of.delivery, now));
-            self.expired.extend(expired);
-            let mut decided = Decided::default();
-            self.limiter.begin(messages, self.used(), &mut decided, io);
-            self.on_decided(decided, records, io);
-            self.backlog.1 =
-                if self.backlog.0 && self.source.settings.pool.is_some() { now + NEXT_READ } else { Mono(0) };
+    /// The second part: follows the plan, and uncounts the messages that have to wait. Returns whether there were any.
+    pub(super) fn follow(&mut self, plan: &mut Plan, records: &mut FinalRecords, io: &mut Io<'_>) -> bool {
+        self.reserved = 0;
+        for fate in plan.fates.drain(..) {
+            let message = if matches!(fate, Fate::Reserve) { None } else { self.waiting.remove(self.reserved) };
+            match (fate, message) {
+                (Fate::Start(grants), Some(mut message)) => {
+                    message.grants = grants;
+                    self.cleared.push(message);
+                }
+                (Fate::PutBack(wait), Some(message)) => records.put_back(&self.source, &message.delivery, wait, io),
+                _ => self.reserved += 1,
+            }
         }
-        let expired = self.expired.iter().filter_map(|of| Record::of(&self.source, &of.delivery, "expired"));
-        expired.for_each(|record| records.push(record));
-        io.engine.skip_expired(io.now, self.source.sub, self.expired.drain(..).map(|of| of.delivery.delivery));
-        let is_slow = self.limiter.round_began().is_some_and(|began| began + SLOW_ROUND <= now);
-        let is_closed = is_slow || self.source.settings.pool.is_some() || self.room(io) == 0;
-        let mut queued = self.queued.review(self.source.sub, is_closed || !self.postponed.is_empty(), io);
-        let in_round = self.limiter.messages_mut().filter(|_| is_slow).into_iter().flatten();
-        let waiting = is_closed.then_some(&mut self.waiting).into_iter().flatten();
-        let postponed = self.postponed.iter_mut().map(|(_, message)| message);
-        let counted =
-            in_round.chain(waiting).chain(postponed).chain(&mut queued).filter(|message| message.is_counted());
-        set_counted(counted, false, &self.source, || Tag::None, io) > 0
+        let has_pool = self.source.settings.pool.is_some();
+        if !self.cleared.is_empty() {
+            self.backlog.1 = if self.backlog.0 && has_pool { io.now.mono + NEXT_READ } else { Mono(0) };
+        }
+        if !self.expired.is_empty() {
+            let expired = self.expired.iter().filter_map(|of| Record::of(&self.source, &of.delivery, "expired"));
+            expired.for_each(|record| records.push(record));
+            io.engine.skip_expired(io.now, self.source.sub, self.expired.drain(..).map(|of| of.delivery.delivery));
+        }
+        let is_closed = plan.is_slow || plan.is_closed || has_pool || self.is_closed(io);
+        let mut queued = self.queued.review(self.source.sub, is_closed, io);
+        let waiting = self.waiting.iter_mut().skip(if plan.is_slow { 0 } else { self.reserved });
+        let counted = waiting.chain(&mut queued).filter(|message| message.is_counted());
+        is_closed && set_counted(counted, false, &self.source, || Tag::None, io) > 0
     }
 
-    /// The last part: checks the cleared messages, and updates permits and prefetch.
+    /// The last part: checks the cleared messages, and updates the prefetch. Returns whether messages are left to offer.
     ///
     /// `has_uncounted` says that some gate has just uncounted messages. A handler that crashes the process must not start
     /// before those commands have been written.
-    pub(super) fn finish(&mut self, member: &Member, has_uncounted: bool, io: &mut Io<'_>) {
-        let mut checked = Checked::default();
-        for cleared in mem::take(&mut self.cleared) {
-            self.checks.begin(cleared, has_uncounted, &mut checked, io);
+    pub(super) fn finish(&mut self, plan: &Plan, has_uncounted: bool, io: &mut Io<'_>) -> bool {
+        if !self.cleared.is_empty() {
+            let mut checked = Checked::default();
+            self.checks.begin(mem::take(&mut self.cleared), has_uncounted, &mut checked, io);
+            self.on_checked(checked, io.now.mono);
         }
-        self.on_checked(checked, io.now.mono);
-        let used = self.used() + self.limiter.in_round();
-        self.limiter.flush_permits(used, !self.is_leaving, io);
-        if self.is_leaving && used == 0 {
+        self.admitted.resume_tenants(io);
+        if self.is_leaving && self.running() == 0 {
             self.presence.remove(io);
         }
         self.presence.renew(io);
-        let is_holding = self.waiting.len() + self.postponed.len() + used > self.admitted.len();
+        self.presence.note_limit(plan.is_throttled, &self.source, io);
+        let may_wait = self.source.tenancy.is_some() && self.source.settings.may_hold();
+        self.has_waits = may_wait && io.engine.has_waiting_tenants(self.source.sub);
+        let is_holding = self.waiting.len() + self.checks.len() > 0 || self.has_waits;
         self.source.signals.set_holding(is_holding || io.now.mono < self.snoozed_until);
-        self.update_prefetch(used + self.postponed.len(), member.ahead.min(self.limiter.ahead()), io);
+        self.update_prefetch(self.running() + self.reserved, plan.ahead, io);
+        self.waiting.len() > self.reserved
     }
 
     /// Limits prefetch to `ahead` messages beyond the `running` ones, so that the backlog stays available to other workers.
@@ -361,8 +357,6 @@ impl Gate {
         if let Some((pool, _)) = &self.source.settings.pool {
             prefetch.handlers = prefetch.handlers.max(pool.size().saturating_mul(2));
         }
-        // Messages that wait for their key's rate must not take the place of others.
-        prefetch.handlers = prefetch.handlers.saturating_add(saturate(self.postponed.len()));
         if saturate(ahead) < prefetch.ahead {
             prefetch = prefetch.paced(saturate(running), saturate(ahead));
         }
@@ -373,20 +367,15 @@ impl Gate {
 
     /// The times at which the gate needs a pass, including some that have passed.
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Mono> {
-        let slow = self.limiter.round_began().map(|began| began + SLOW_ROUND);
         let own = [
             Some(self.closed_until),
             Some(self.backlog.1),
-            slow,
+            Some(self.snoozed_until),
             self.review_at,
             self.screen.as_ref().and_then(Screen::deadline),
             self.admitted.deadline(),
             self.presence.deadline(),
         ];
-        own.into_iter()
-            .flatten()
-            .chain(self.postponed.iter().map(|(until, _)| *until))
-            .chain([self.snoozed_until])
-            .chain(self.limiter.deadlines())
+        own.into_iter().flatten()
     }
 }

@@ -4,12 +4,14 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use smallvec::SmallVec;
+
+use super::admission::{Admission, Context, Fate, Output};
 use super::admitted::Note;
 use super::final_records::FinalRecords;
 use super::gate::Gate;
 use super::io::{Io, Reports, Tag};
-use super::pair::RecordBrokers;
-use super::pool::{Member, Slots};
+use super::pair::{Pair, RecordBrokers};
 use super::script::{Calls, ScriptCall};
 use super::{Controlled, Source};
 use crate::diagnostic::Diagnostic;
@@ -17,8 +19,9 @@ use crate::driver::inbox::{Completions, Ticket};
 use crate::driver::message::{Completion, Decision, Queue};
 use crate::engine::Engine;
 use crate::id::{BrokerId, DeliveryId, OpId, SubId};
+use crate::mutant::Mutant;
 use crate::name::fnv1a;
-use crate::op::{OpError, Outcome, Prefetch, Sub};
+use crate::op::{OpError, Order, Outcome, Prefetch, Sub};
 use crate::output::Delivery;
 use crate::rng::{Purpose, Rng, Seed};
 use crate::sync::Arc;
@@ -39,7 +42,7 @@ pub(crate) enum Request {
 /// Inputs only change state. The commands that follow from them are sent by the next [`advance`](Self::advance).
 pub(in crate::driver) struct Gates {
     gates: BTreeMap<SubId, Gate>,
-    pools: Vec<Slots>,
+    admission: Admission,
     /// The gates of subscriptions that have ended.
     ended: Vec<Gate>,
     records: FinalRecords,
@@ -48,19 +51,28 @@ pub(in crate::driver) struct Gates {
     deadline: Option<Mono>,
 }
 
-/// The parts of an [`Io`].
+/// The parts of an [`Io`] and of a [`Context`].
 struct Shared {
     brokers: RecordBrokers,
     has_fleet_changed: bool,
+    has_new_view: bool,
     calls: Calls,
     rng: Rng,
+    mutant: Option<Mutant>,
+    outputs: Vec<Output>,
     reports: Reports,
 }
 
 impl Shared {
     fn io<'a>(&'a mut self, engine: &'a mut Engine, now: Now) -> Io<'a> {
-        let Self { brokers, has_fleet_changed, calls, rng, reports } = self;
-        Io { engine, now, brokers, has_fleet_changed: *has_fleet_changed, calls, rng, reports }
+        let Self { brokers, has_fleet_changed, calls, reports, .. } = self;
+        Io { engine, now, brokers, has_fleet_changed: *has_fleet_changed, calls, reports }
+    }
+
+    fn context(&mut self, now: Mono) -> Context<'_> {
+        let (have_brokers_changed, mutant) = (self.has_fleet_changed || self.has_new_view, self.mutant);
+        let Self { brokers, rng, outputs, .. } = self;
+        Context { now, brokers, have_brokers_changed, rng, mutant, outputs }
     }
 }
 
@@ -68,13 +80,23 @@ impl Gates {
     pub(in crate::driver) fn new(engine: &Engine, now: Mono) -> Self {
         let rng = Rng::new(Seed::from_u64(fnv1a(engine.client_name().as_bytes())), Purpose::Jitter);
         let (mut brokers, calls, reports) = (RecordBrokers::default(), Calls::new(), Reports::default());
+        let mutant = Mutant::CONTROLS.iter().copied().find(|mutant| engine.is_mutant(*mutant));
         brokers.update(engine, now);
         Self {
             gates: BTreeMap::new(),
-            pools: Vec::new(),
+            admission: Admission::new(engine.client_name()),
             ended: Vec::new(),
             records: FinalRecords::default(),
-            shared: Shared { brokers, has_fleet_changed: false, calls, rng, reports },
+            shared: Shared {
+                brokers,
+                has_fleet_changed: false,
+                has_new_view: false,
+                calls,
+                rng,
+                mutant,
+                outputs: Vec::new(),
+                reports,
+            },
             has_changed: false,
             deadline: None,
         }
@@ -87,17 +109,15 @@ impl Gates {
         Controlled { settings, signals }: Controlled,
         (queue, prefetch): (Arc<Queue>, Prefetch),
     ) {
-        if let Some((pool, _)) =
-            settings.pool.as_ref().filter(|(pool, _)| !self.pools.iter().any(|of| of.pool().is(pool)))
-        {
-            self.pools.push(Slots::new(pool.clone()));
-        }
+        self.admission.add(sub, &settings);
+        let tenancy = settings.tenancy(spec.order == Order::Partition || engine.is_mutant(Mutant::TenantsShareQueue));
+        tenancy.iter().for_each(|tenancy| engine.set_tenancy(sub, tenancy.clone()));
         if settings.may_hold() {
             engine.watch_drains(sub);
         }
         engine.track(sub, settings.track);
         let consumer = engine.consumer_name(sub).unwrap_or_default();
-        self.gates.insert(sub, Gate::new(Source { sub, spec, consumer, settings, signals }, queue, prefetch));
+        self.gates.insert(sub, Gate::new(Source { sub, spec, consumer, tenancy, settings, signals }, queue, prefetch));
         self.has_changed = true;
     }
 
@@ -116,8 +136,11 @@ impl Gates {
     }
 
     pub(in crate::driver) fn on_delivery(&mut self, engine: &Engine, now: Mono, delivery: Delivery) {
-        if let Some(gate) = self.gate(delivery.sub) {
-            gate.on_delivery(delivery, engine, now);
+        if let Some(gate) = self.gates.get_mut(&delivery.sub) {
+            let queue = if self.admission.has_limits() { gate.queue_of(&delivery, &self.shared.brokers) } else { 0 };
+            let needs = self.admission.needs(delivery.sub, queue, |per| per.value(&delivery));
+            gate.on_delivery(delivery, needs, engine, now);
+            self.has_changed = true;
         }
     }
 
@@ -144,6 +167,7 @@ impl Gates {
 
     pub(in crate::driver) fn leave(&mut self, sub: SubId) {
         self.gate(sub).into_iter().for_each(Gate::leave);
+        self.admission.leave(sub);
     }
 
     /// Records the running jobs as released. A stopping engine disconnects before it reports the end of a subscription.
@@ -154,6 +178,7 @@ impl Gates {
 
     pub(in crate::driver) fn remove(&mut self, sub: SubId) {
         self.ended.extend(self.gates.remove(&sub));
+        self.admission.remove(sub);
         self.has_changed = true;
     }
 
@@ -173,7 +198,8 @@ impl Gates {
                 }
             }
             Request::Pair(name, ticket) => {
-                let pair = self.shared.brokers.granting_pair(&name, now.mono);
+                let brokers = &self.shared.brokers;
+                let pair = if brokers.has_record(&name, now.mono) { brokers.all(&name) } else { Pair::new() };
                 completions.push(ticket, Completion::Pair(Box::new((pair, self.shared.rng.next_u64()))));
             }
             Request::Script(broker, call, ticket) => {
@@ -206,7 +232,7 @@ impl Gates {
 
     /// Why gates cannot start messages.
     pub(in crate::driver) fn faults(&self) -> impl Iterator<Item = &Diagnostic> {
-        self.gates.values().filter_map(Gate::fault)
+        self.gates.values().filter_map(|gate| gate.fault(&self.admission))
     }
 
     pub(in crate::driver) fn deadline(&self) -> Option<Mono> {
@@ -231,18 +257,21 @@ impl Gates {
             self.take_responses(engine, now, completions);
             self.pass(engine, now);
             let gates = self.gates.values().flat_map(Gate::deadlines);
-            let pools = self.pools.iter().filter_map(Slots::opens_at);
-            let all = gates.chain(pools).chain(self.shared.brokers.deadlines());
+            let all = gates.chain(self.admission.deadlines()).chain(self.shared.brokers.deadlines());
             self.deadline = all.filter(|at| now.mono < *at && *at < Mono::NEVER).min();
         }
         self.shared.reports.take()
     }
 
     fn take_responses(&mut self, engine: &mut Engine, now: Now, completions: &mut Completions<Completion>) {
-        let io = &mut self.shared.io(engine, now);
-        while let Some((tag, response)) = io.calls.next_finished() {
+        while let Some((tag, response)) = self.shared.calls.next_finished() {
+            let io = &mut self.shared.io(engine, now);
             match tag {
                 Tag::None => {}
+                Tag::Admission(tag) => self.admission.on_response(tag, &response, &mut self.shared.context(now.mono)),
+                Tag::Views(store) => {
+                    self.shared.has_new_view |= self.shared.brokers.on_surveyed(store, &response, now.mono);
+                }
                 Tag::Handle(ticket) => completions.push(ticket, Completion::Script(Box::new(response.result))),
                 Tag::Records(records) => self.records.on_response(records, &response, io),
                 Tag::Gate(sub, tag) => {
@@ -255,30 +284,47 @@ impl Gates {
     }
 
     fn pass(&mut self, engine: &mut Engine, now: Now) {
+        for (store, broker, call) in self.shared.brokers.survey(self.admission.has_limits(), now.mono) {
+            self.shared.io(engine, now).send(broker, call, Tag::Views(store));
+        }
+        self.admission.expire(&mut self.shared.context(now.mono));
+        self.carry_out(engine, now);
         let io = &mut self.shared.io(engine, now);
         self.ended.drain(..).for_each(|gate| gate.close(&mut self.records, io));
-        let mut members: Vec<Member> =
-            self.gates.values_mut().map(|gate| gate.prepare(&mut self.records, io)).collect();
-        members.iter_mut().for_each(|member| member.granted = member.startable);
-        self.pools.retain_mut(|slots| {
-            let is_member =
-                |gate: &Gate| gate.source().settings.pool.as_ref().is_some_and(|(of, _)| of.is(slots.pool()));
-            let all = self.gates.values().zip(&mut members);
-            let mut own: Vec<_> = all.filter(|(gate, _)| is_member(gate)).map(|(_, member)| member).collect();
-            slots.allocate(&mut own, now.mono);
-            !own.is_empty()
-        });
-        let mut has_uncounted = false;
-        for (gate, member) in self.gates.values_mut().zip(&members) {
-            has_uncounted |= gate.begin(member, &mut self.records, io);
+        for (sub, gate) in &mut self.gates {
+            let brokers = io.brokers;
+            gate.prepare(|| self.admission.is_open(*sub, brokers, now.mono), &mut self.records, io);
+        }
+        let mut offers: SmallVec<[_; 2]> = self.gates.values().map(|gate| gate.offer(now.mono)).collect();
+        let mut plans = self.admission.decide(&mut offers, &mut self.shared.context(now.mono));
+        drop(offers);
+        self.carry_out(engine, now);
+        let has_moved = plans.iter().flat_map(|plan| &plan.fates).any(|fate| !matches!(fate, Fate::Reserve));
+        let (io, mut has_uncounted, mut has_more) = (&mut self.shared.io(engine, now), false, false);
+        for (gate, plan) in self.gates.values_mut().zip(&mut plans) {
+            has_uncounted |= gate.follow(plan, &mut self.records, io);
         }
         // A job's final record precedes the first record of its next attempt.
         self.records.flush(io);
-        for (gate, member) in self.gates.values_mut().zip(&members) {
-            gate.finish(member, has_uncounted, io);
+        for (gate, plan) in self.gates.values_mut().zip(&plans) {
+            has_more |= gate.finish(plan, has_uncounted, io);
         }
-        // A round that needed no reply may have left messages behind.
-        self.has_changed = members.iter().any(|member| member.granted > 0);
-        self.shared.has_fleet_changed = false;
+        // An offer has only some of the messages.
+        self.has_changed = has_moved && has_more;
+        (self.shared.has_fleet_changed, self.shared.has_new_view) = (false, false);
+    }
+
+    /// Acts on the outputs of the admission.
+    fn carry_out(&mut self, engine: &mut Engine, now: Now) {
+        for output in core::mem::take(&mut self.shared.outputs) {
+            let io = &mut self.shared.io(engine, now);
+            match output {
+                Output::Call(broker, call, tag) => io.send(broker, call, tag.map_or(Tag::None, Tag::Admission)),
+                Output::Warning(warning) => io.warn(warning),
+                Output::PermitsLost(of, name) => {
+                    self.gates.values_mut().for_each(|gate| gate.on_permits_lost(of, &name, &mut self.records, io));
+                }
+            }
+        }
     }
 }

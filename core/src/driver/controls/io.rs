@@ -4,6 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::admission::CallTag;
 use super::pair::RecordBrokers;
 use super::script::{Calls, ScriptCall};
 use super::tracking::Record;
@@ -11,7 +12,6 @@ use crate::diagnostic::Diagnostic;
 use crate::driver::inbox::Ticket;
 use crate::engine::Engine;
 use crate::id::{BrokerId, DeliveryId, SubId};
-use crate::rng::Rng;
 use crate::time::{Mono, Now};
 
 /// The shortest time between two warnings with one code.
@@ -24,15 +24,14 @@ pub(super) enum Tag {
     /// A handle, which awaits the reply.
     Handle(Ticket),
     Gate(SubId, GateTag),
+    Admission(CallTag),
+    /// The views that this store lists.
+    Views(u64),
     /// The final records of jobs, which outlive their subscription. Empty for a copy, which is not sent again.
     Records(Vec<Record>),
 }
 
 pub(super) enum GateTag {
-    /// One request of a round, by the round's number and the request's position.
-    Round(u64, usize),
-    /// A renewal of the permits of the limit at this position.
-    Renewal(usize),
     /// The delivery counts of a start check, by its number.
     Counts(u64),
     /// The records of a start check.
@@ -67,17 +66,12 @@ pub(super) struct Io<'a> {
     /// Whether record pairs may have changed since the last pass.
     pub(super) has_fleet_changed: bool,
     pub(super) calls: &'a mut Calls,
-    pub(super) rng: &'a mut Rng,
     pub(super) reports: &'a mut Reports,
 }
 
 impl Io<'_> {
     pub(super) fn send(&mut self, broker: BrokerId, call: ScriptCall, tag: Tag) {
         self.calls.send(self.engine, self.now, broker, call, tag);
-    }
-
-    pub(super) fn jitter(&mut self, [least, most]: [Duration; 2]) -> Duration {
-        self.rng.duration(least, most)
     }
 
     pub(super) fn report(&mut self, diagnostic: Diagnostic) {

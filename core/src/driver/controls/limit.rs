@@ -3,10 +3,10 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 use core::fmt;
+use core::time::Duration;
 
 use super::InvalidSetting;
-use crate::key::{self, Key};
-use crate::name::{MessageId, is_name};
+use crate::name::is_name;
 use crate::output::Delivery;
 use crate::topic::BadName;
 
@@ -22,34 +22,55 @@ const RATES: core::ops::RangeInclusive<f64> = 0.000_001..=1_000_000.0;
 /// # async fn bill(_: Job) -> HandlerResult { Ok(()) }
 /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
 /// let stripe = Limit::new("stripe").rate(100).concurrency(20);
-/// let tenant = Limit::new("tenant").rate(5).per_header("tenant");
+/// let tenant = Limit::new("tenant").rate(5).concurrency_each(2).per_header("tenant");
 /// client.topic("orders").group("billing").limit(stripe)?.limit(tenant)?.run(bill).await?;
 /// # Ok(())
 /// # }
 /// ```
 ///
 /// The state of a limit is on two brokers, which its name selects. Both must grant a start, so the limit holds while one
-/// broker joins, fails or loses its data. A limit counts messages, also in batches, and retries count too. If workers
-/// disagree on a number, the largest is the bound.
+/// broker fails or loses its data. Workers that know different brokers also ask one that they share. A limit counts
+/// messages, also in batches, and retries count too. If workers disagree on a number, the largest is the bound.
 #[derive(Clone, Debug)]
 #[must_use = "a limit has no effect until you pass it to `Group::limit`"]
 pub struct Limit {
     name: String,
     rate: Option<f64>,
     concurrency: Option<u32>,
+    concurrency_each: Option<u32>,
     per: Option<Per>,
 }
 
-#[derive(Clone, Debug)]
-enum Per {
-    Key,
+/// The part of a message that names its tenant.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::driver) enum Per {
     Header(String),
+    Key,
 }
+
+/// One number of a limit.
+#[derive(Debug, PartialEq)]
+pub(super) struct Bound {
+    pub(super) name: String,
+    pub(super) measure: Measure,
+    /// `None` if it covers all messages together.
+    pub(super) per: Option<Per>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Measure {
+    Running(u32),
+    Rate(Rate),
+}
+
+/// Starts per second.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Rate(pub(super) f64);
 
 impl Limit {
     /// Creates a limit that still needs a rate or a concurrency. `name` follows the rules for topic names.
     pub fn new(name: &str) -> Self {
-        Self { name: name.into(), rate: None, concurrency: None, per: None }
+        Self { name: name.into(), rate: None, concurrency: None, concurrency_each: None, per: None }
     }
 
     /// Starts at most `per_second` messages a second, evenly spaced, from 0.000001 to 1,000,000.
@@ -72,10 +93,17 @@ impl Limit {
         Self { concurrency: Some(messages), ..self }
     }
 
-    /// Applies the rate to each message key separately. The concurrency still applies to all messages together.
+    /// Handles at most `messages` of each tenant at once, at least 1. It needs [`per_key`](Self::per_key) or
+    /// [`per_header`](Self::per_header), and has permits like [`concurrency`](Self::concurrency).
+    pub fn concurrency_each(self, messages: u32) -> Self {
+        Self { concurrency_each: Some(messages), ..self }
+    }
+
+    /// Applies the rate and [`concurrency_each`](Self::concurrency_each) to each message key separately. The
+    /// [`concurrency`](Self::concurrency) still applies to all messages together.
     ///
-    /// A message over its key's rate is [snoozed](crate::driver::Job::snooze) until its turn, so that other keys go on.
-    /// In an ordered group it waits in the consumer instead. Messages without a key share one rate.
+    /// The keys [take turns](crate::driver::Group::fair_by_key), and one that is over its limit waits on the brokers, so
+    /// that the others go on. Messages without a key count as one key.
     pub fn per_key(self) -> Self {
         Self { per: Some(Per::Key), ..self }
     }
@@ -93,9 +121,18 @@ impl Limit {
             Self { rate: Some(rate), .. } if !RATES.contains(rate) => {
                 format!("the rate is {rate:?}; use 0.000001 to 1000000 messages per second")
             }
-            Self { concurrency: Some(0), .. } => "the concurrency is 0; use at least 1".to_string(),
-            Self { rate: None, concurrency: None, .. } => "set a rate, a concurrency or both".to_string(),
-            Self { rate: None, per: Some(_), .. } => "a limit per key or header needs a rate".to_string(),
+            Self { concurrency: Some(0), .. } | Self { concurrency_each: Some(0), .. } => {
+                "the concurrency is 0; use at least 1".to_string()
+            }
+            Self { concurrency_each: Some(_), per: None, .. } => {
+                "a concurrency for each tenant needs a key or header that names the tenant".to_string()
+            }
+            Self { rate: None, concurrency: None, concurrency_each: None, .. } => {
+                "set a rate, a concurrency or both".to_string()
+            }
+            Self { rate: None, concurrency_each: None, per: Some(_), .. } => {
+                "a limit per key or header needs a rate, or a concurrency for each".to_string()
+            }
             Self { per: Some(Per::Header(name)), .. } if name.is_empty() => "the header name is empty".to_string(),
             _ => return Ok(()),
         };
@@ -106,25 +143,21 @@ impl Limit {
         &self.name
     }
 
-    pub(super) fn per_second(&self) -> Option<f64> {
-        self.rate
+    pub(super) fn per_second(&self) -> Option<Rate> {
+        self.rate.map(Rate)
     }
 
-    pub(super) fn permits(&self) -> Option<u32> {
-        self.concurrency
+    pub(super) fn per(&self) -> Option<&Per> {
+        self.per.as_ref()
     }
 
-    pub(super) fn is_keyed(&self) -> bool {
-        self.per.is_some()
-    }
-
-    /// The key of the tokens that a message needs.
-    pub(super) fn tokens_of(&self, delivery: &Delivery) -> Key {
-        let value = self.per.as_ref().map(|per| match per {
-            Per::Key => delivery.key(),
-            Per::Header(name) => delivery.headers().find(|(is, _)| is == name).map(|(_, value)| value),
-        });
-        key::tokens(&self.name, value.map(|value| MessageId::of(value.unwrap_or_default())))
+    pub(super) fn bounds(&self) -> impl Iterator<Item = Bound> {
+        let all = [
+            (self.concurrency.map(Measure::Running), None),
+            (self.concurrency_each.map(Measure::Running), self.per.clone()),
+            (self.per_second().map(Measure::Rate), self.per.clone()),
+        ];
+        all.into_iter().filter_map(|(measure, per)| Some(Bound { name: self.name.clone(), measure: measure?, per }))
     }
 
     /// The numbers, as consumers register them and the doctor shows them.
@@ -136,6 +169,57 @@ impl Limit {
         };
         let rate = self.rate.map(|rate| format!("rate {rate}{per}"));
         let concurrency = self.concurrency.map(|permits| format!("concurrency {permits}"));
-        concurrency.into_iter().chain(rate).collect::<alloc::vec::Vec<_>>().join(", ")
+        let each = self.concurrency_each.map(|permits| format!("concurrency {permits}{per}"));
+        concurrency.into_iter().chain(each).chain(rate).collect::<alloc::vec::Vec<_>>().join(", ")
+    }
+}
+
+impl Per {
+    /// The name of the entry field.
+    pub(super) fn field(&self) -> String {
+        match self {
+            Self::Key => "key".into(),
+            Self::Header(name) => format!("h:{name}"),
+        }
+    }
+
+    pub(super) fn value<'a>(&self, delivery: &'a Delivery) -> &'a [u8] {
+        let value = match self {
+            Self::Key => delivery.key(),
+            Self::Header(name) => delivery.tenant_header(name),
+        };
+        value.unwrap_or_default()
+    }
+}
+
+impl Bound {
+    /// The most messages that could start in a short `time`, at least one.
+    pub(super) fn within(&self, time: Duration) -> usize {
+        match self.measure {
+            Measure::Running(most) => most as usize,
+            Measure::Rate(rate) => rate.within(time),
+        }
+    }
+
+    /// Grants are taken in this order. Permits are cheap to return, and a tenant over its rate uses no token of the others.
+    pub(super) fn rank(&self) -> u8 {
+        match (self.measure, &self.per) {
+            (Measure::Running(_), None) => 0,
+            (Measure::Running(_), Some(_)) => 1,
+            (Measure::Rate(_), Some(_)) => 2,
+            (Measure::Rate(_), None) => 3,
+        }
+    }
+}
+
+impl Rate {
+    /// The tokens in `time`, at least one.
+    pub(super) fn within(self, time: Duration) -> usize {
+        (self.0 * time.as_secs_f64()).ceil().max(1.0) as usize
+    }
+
+    /// The time that `tokens` take.
+    pub(super) fn time_of(self, tokens: usize) -> Duration {
+        Duration::try_from_secs_f64(tokens as f64 / self.0).unwrap_or(Duration::MAX)
     }
 }

@@ -1,8 +1,10 @@
-//! Job controls: shared limits, pools, tracking and recurring jobs. They need no coordinator and no part of the engine.
+//! Job controls: shared limits, fairness, pools, tracking and recurring jobs. They need no coordinator.
 //!
-//! A subscription that uses a limit, a pool or tracking gets a [gate](gate) in the driver, between the engine's deliveries
-//! and the application's queue. Others bypass this module. [`recur`] runs in the application's task.
+//! A subscription that uses a control gets a [gate](gate) in the driver, between the engine's deliveries and the
+//! application's queue, and one [`admission`] opens all gates. Others bypass this module. [`recur`] runs in the
+//! application's task.
 
+mod admission;
 mod admitted;
 mod checks;
 mod final_records;
@@ -10,9 +12,7 @@ mod gate;
 mod gates;
 mod io;
 mod limit;
-mod limiter;
 mod pair;
-mod permits;
 mod pool;
 mod presence;
 mod recur;
@@ -20,10 +20,11 @@ mod schedule;
 mod screen;
 mod script;
 mod signals;
-mod tokens;
 mod tracking;
+mod views;
 mod waiting;
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -33,7 +34,9 @@ use core::time::Duration;
 pub(crate) use admitted::Note;
 pub(in crate::driver) use gates::Gates;
 pub(crate) use gates::Request;
+use limit::Bound;
 pub use limit::Limit;
+pub(in crate::driver) use limit::Per;
 pub(in crate::driver) use pair::DISCOVERY;
 pub(crate) use pair::Pair;
 pub use pool::Pool;
@@ -48,6 +51,7 @@ pub(in crate::driver) use tracking::{MAX_TEXT, cancelled_positions, find_cancell
 use super::message::Mailbox;
 use crate::diagnostic::Diagnostic;
 use crate::id::SubId;
+use crate::machine::consumer::Tenancy;
 use crate::name::MessageId;
 use crate::op::Sub;
 use crate::output::Delivery;
@@ -56,10 +60,18 @@ use crate::topic::run::{Run, is_reusable};
 
 /// The range of the time for which records are kept.
 const TRACKING: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(366 * 86_400)];
+/// A consumer takes the messages for this much time of a tenant's rate at once.
+const BURST: Duration = Duration::from_millis(50);
 
 /// The error of an invalid [`Limit`], [`Pool`] or [`Schedule`]. Its text names the value and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidSetting(String);
+
+impl InvalidSetting {
+    pub(in crate::driver) fn new(text: &str) -> Self {
+        Self(text.into())
+    }
+}
 
 impl fmt::Display for InvalidSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -73,6 +85,7 @@ impl core::error::Error for InvalidSetting {}
 #[derive(Clone, Debug, Default)]
 pub(in crate::driver) struct Settings {
     limits: Vec<Limit>,
+    fair: Option<Per>,
     pool: Option<(Pool, u32)>,
     track: Option<Duration>,
 }
@@ -87,6 +100,29 @@ impl Settings {
         // Consumers that take permits in different orders could block one another.
         self.limits.sort_by(|a, b| a.name().cmp(b.name()));
         Ok(())
+    }
+
+    pub(in crate::driver) fn set_fair(&mut self, per: Per) {
+        self.fair = Some(per);
+    }
+
+    /// The numbers of all limits, in the order in which a message needs their grants.
+    fn bounds(&self) -> Vec<Bound> {
+        let mut bounds: Vec<Bound> = self.limits.iter().flat_map(Limit::bounds).collect();
+        bounds.sort_by_key(Bound::rank);
+        bounds
+    }
+
+    /// The tenant queues, if the controls need any. With `has_one_queue`, a partition's tenants all wait together.
+    fn tenancy(&self, has_one_queue: bool) -> Option<Tenancy> {
+        let limits = || self.limits.iter().filter(|limit| limit.per().is_some());
+        let of_limits = limits().filter_map(Limit::per).filter(|_| self.fair.is_none());
+        let parts: BTreeSet<&Per> = self.fair.iter().chain(of_limits).collect();
+        let fields = parts.iter().filter(|_| !has_one_queue).map(|per| per.field()).collect();
+        let numbers = limits().map(|limit| format!("{} {};", limit.name(), limit.describe())).collect();
+        let bounds = self.bounds().into_iter().filter(|of| of.per.as_ref().is_some_and(|per| parts.contains(per)));
+        let burst = bounds.filter_map(|bound| u32::try_from(bound.within(BURST)).ok()).min();
+        (!parts.is_empty()).then(|| Tenancy::new(fields, numbers, burst.unwrap_or(u32::MAX)))
     }
 
     pub(in crate::driver) fn join(
@@ -118,7 +154,7 @@ impl Settings {
 
     /// The controls of a new subscription, if it has any.
     pub(in crate::driver) fn open(&self) -> Option<Controlled> {
-        let is_used = self.may_hold() || self.track.is_some();
+        let is_used = self.may_hold() || self.track.is_some() || self.fair.is_some();
         is_used.then(|| Controlled { settings: Arc::new(self.clone()), signals: Arc::new(Signals::new()) })
     }
 }
@@ -145,6 +181,7 @@ struct Source {
     sub: SubId,
     spec: Sub,
     consumer: Arc<str>,
+    tenancy: Option<Tenancy>,
     settings: Arc<Settings>,
     signals: Arc<Signals>,
 }

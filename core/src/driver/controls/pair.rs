@@ -1,14 +1,18 @@
 //! The *record pair* of a name: the two brokers that hold its state, such as a limit's permits.
 //!
 //! They are the ready brokers with the highest rendezvous weights for the name. A grant needs both, and they are asked in
-//! order. Two views of the fleet that differ by one broker share a record broker, which therefore sees every grant.
+//! order. Two views of the fleet that differ by one broker share a record broker, which therefore sees every grant. For
+//! [other views](super::views), a limit has further record brokers, and a tick is claimed on all.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::time::Duration;
 
 use smallvec::SmallVec;
 
+use super::script::{Response, ScriptCall};
+use super::views::Views;
 use crate::engine::Engine;
 use crate::id::BrokerId;
 use crate::mutant::Mutant;
@@ -24,7 +28,7 @@ const MISSED: Duration = Duration::from_secs(15);
 /// How many brokers that hold no records are remembered.
 const OTHERS: usize = 64;
 
-/// Up to two brokers, first choice first.
+/// The record brokers of a name, usually two, first choice first.
 pub(crate) type Pair = SmallVec<[BrokerId; 2]>;
 
 /// The brokers that can hold records.
@@ -40,12 +44,15 @@ pub(super) struct RecordBrokers {
     known_at: Option<Mono>,
     /// Until when further brokers are expected, after an outage of all.
     returning_until: Mono,
+    views: Views,
     omits_second: bool,
+    ignores_views: bool,
 }
 
 impl RecordBrokers {
     pub(super) fn update(&mut self, engine: &Engine, now: Mono) {
         self.omits_second = engine.is_mutant(Mutant::OneRecordBroker);
+        self.ignores_views = self.omits_second || engine.is_mutant(Mutant::OtherViewsIgnored);
         let ready = |leaving| engine.fleet().filter(move |broker| broker.ready && broker.leaving == leaving);
         // Processes stop reading a departed broker at different times, and new ones never learn of it.
         let brokers = ready(ready(false).next().is_none());
@@ -55,6 +62,9 @@ impl RecordBrokers {
         // Two primaries of one store are one broker.
         self.stores.sort_unstable();
         self.stores.dedup_by_key(|(store, _)| *store);
+        if self.stores != before {
+            self.views.on_fleet_changed();
+        }
         let all = ready(false).chain(ready(true)).map(|broker| (engine.store_hash(&broker), broker.id));
         for other in before.iter().copied().chain(all).filter(|of| !self.stores.contains(of)) {
             self.others.retain(|known| *known != other);
@@ -92,24 +102,55 @@ impl RecordBrokers {
 
     /// The times at which a wait for brokers ends, including some that have passed.
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Mono> {
-        self.known_at.into_iter().chain([self.returning_until])
+        self.known_at.into_iter().chain([self.returning_until]).chain(self.views.deadlines())
+    }
+
+    /// Returns the calls that list this worker's view, if it `has_limits` and they are due.
+    pub(super) fn survey(&mut self, has_limits: bool, now: Mono) -> Vec<(u64, BrokerId, ScriptCall)> {
+        if !has_limits {
+            self.views = Views::default();
+        }
+        if has_limits && self.is_known(now) { self.views.survey(&self.stores, now) } else { Vec::new() }
+    }
+
+    /// Returns whether a limit may have a new record broker.
+    pub(super) fn on_surveyed(&mut self, store: u64, response: &Response, now: Mono) -> bool {
+        self.views.on_response(store, response, now)
+    }
+
+    /// Whether this worker knows the record brokers of its limits.
+    pub(super) fn may_grant(&self, now: Mono) -> bool {
+        self.views.is_shared(now)
     }
 
     pub(super) fn pair(&self, name: &str) -> Pair {
-        let name = fnv1a(name.as_bytes());
-        let weighted = || self.stores.iter().map(|(store, broker)| (weigh(*store, name), *broker));
-        let first = weighted().max();
-        let second = weighted().filter(|other| Some(*other) != first && !self.omits_second).max();
-        first.into_iter().chain(second).map(|(_, broker)| broker).collect()
+        self.select(name, |_, _| false)
     }
 
-    /// The pair that may grant something. It is empty if both of the name's usual brokers have just gone missing: after an
-    /// outage, brokers reconnect one by one, and the first may have no record.
-    pub(super) fn granting_pair(&self, name: &str, now: Mono) -> Pair {
+    /// The pair, and a broker that this worker shares with each other view.
+    pub(super) fn of_limit(&self, key: &str) -> Pair {
+        self.select(key, |ranked, rank| self.views.needs(ranked, rank))
+    }
+
+    pub(super) fn all(&self, name: &str) -> Pair {
+        self.select(name, |_, _| true)
+    }
+
+    /// The pair, and the further brokers that `is_wanted` selects by their rank. All views ask in the same order.
+    fn select(&self, name: &str, is_wanted: impl Fn(&[(u64, BrokerId)], usize) -> bool) -> Pair {
+        let (name, least) = (fnv1a(name.as_bytes()), if self.omits_second { 1 } else { 2 });
+        let mut ranked: SmallVec<[_; 8]> = SmallVec::from_slice(&self.stores);
+        ranked.sort_unstable_by_key(|(store, _)| Reverse(weigh(*store, name)));
+        let ranks = (0..ranked.len()).filter(|at| *at < least || (!self.ignores_views && is_wanted(&ranked, *at)));
+        ranks.map(|rank| ranked[rank].1).collect()
+    }
+
+    /// Whether the record brokers may grant something. They may not if both of the name's usual brokers have just gone
+    /// missing: after an outage, brokers reconnect one by one, and the first may have no record.
+    pub(super) fn has_record(&self, name: &str, now: Mono) -> bool {
         let hash = fnv1a(name.as_bytes());
         let best = self.stores.iter().map(|(store, _)| weigh(*store, hash)).max();
-        let better = self.missing.iter().filter(|(store, until)| now < **until && Some(weigh(**store, hash)) > best);
-        if better.count() < 2 { self.pair(name) } else { Pair::new() }
+        self.missing.iter().filter(|(store, until)| now < **until && Some(weigh(**store, hash)) > best).count() < 2
     }
 
     /// The broker whose store follows that of `broker` in a ring of all ready ones.
@@ -134,7 +175,7 @@ impl RecordBrokers {
     }
 
     /// The store that `broker` has or had.
-    fn store_of(&self, broker: BrokerId) -> Option<u64> {
+    pub(super) fn store_of(&self, broker: BrokerId) -> Option<u64> {
         self.stores.iter().chain(&self.others).find(|(_, of)| *of == broker).map(|(store, _)| *store)
     }
 }

@@ -1,7 +1,7 @@
 //! A pool of handler slots that several subscriptions share by weight.
 
-use alloc::collections::BTreeMap;
 use alloc::sync::Weak;
+use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::fmt;
 use core::time::Duration;
@@ -32,8 +32,9 @@ const FIRST_READS: Duration = Duration::from_millis(50);
 /// # }
 /// ```
 ///
-/// Priority applies within one process, among the messages that it has fetched, and never interrupts a handler. A member
-/// without messages leaves its slots to the others. Each message takes one slot, also in a batch.
+/// Priority applies within one process, among the messages that it has fetched, and never interrupts a handler. It also
+/// decides who gets the grants of a shared [`Limit`](super::Limit). A member without messages leaves its slots to the others.
+/// Each message takes one slot, also in a batch.
 ///
 /// To have its next message at hand, a member fetches its share of the slots ahead. In a strict pool that is all slots,
 /// except for the lowest weight. Those messages can wait in a busy worker while another is idle.
@@ -71,10 +72,6 @@ impl Pool {
         self.0.size
     }
 
-    pub(super) fn is(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-
     /// Fails if the pool belongs to another client, whose driver would count its own slots.
     pub(super) fn bind(&self, inbox: &Arc<Mailbox>) -> Result<(), InvalidSetting> {
         let mut client = self.0.client.lock();
@@ -92,75 +89,113 @@ impl fmt::Debug for Pool {
     }
 }
 
-/// One subscription's part in an allocation.
-pub(super) struct Member {
-    pub(super) sub: SubId,
-    pub(super) weight: u32,
-    /// The slots that it has.
-    pub(super) used: usize,
-    /// The messages that it could start now.
-    pub(super) startable: usize,
-    /// It will have more in a moment, so the slots that are its due stay free.
-    pub(super) expects_more: bool,
-    /// The result: its new slots, and how many messages it should fetch beyond those that have one.
-    pub(super) granted: usize,
-    pub(super) ahead: usize,
+/// How a member has used its turn in a decision.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Turn {
+    Started,
+    /// A message has taken a slot for this decision only.
+    Reserved,
+    /// It has the turn again.
+    Kept,
+    /// It can start nothing more.
+    Passed,
+    /// The pool waits for its next message.
+    Awaited,
 }
 
-/// The driver's state of a pool. Weights are applied by stride scheduling.
+/// The slots of a pool, or the unlimited ones of a subscription without one. Weights are applied by stride scheduling.
 pub(super) struct Slots {
-    pool: Pool,
-    /// The virtual time of each member's next turn. A turn advances it by the inverse of the member's weight.
-    turns: BTreeMap<SubId, u128>,
-    /// The virtual time of the last turn. A member that had no messages saves up no turns before it.
+    pool: Option<Pool>,
+    members: Vec<Member>,
+    free: usize,
+    /// The virtual time of the last start. A member that had no messages saves up no turns before it.
     time: u128,
     opens_at: Option<Mono>,
 }
 
+struct Member {
+    sub: SubId,
+    weight: u32,
+    /// The virtual time of its next turn. A start advances it by `stride`, the inverse of the weight.
+    turn: u128,
+    stride: u128,
+    reserved: u128,
+    has_passed: bool,
+}
+
 impl Slots {
-    pub(super) fn new(pool: Pool) -> Self {
-        Self { pool, turns: BTreeMap::new(), time: 0, opens_at: None }
+    pub(super) fn new(pool: Option<Pool>, sub: SubId, weight: u32) -> Self {
+        let opens_at = pool.is_none().then_some(Mono(0));
+        let mut slots = Self { pool, members: Vec::new(), free: 0, time: 0, opens_at };
+        slots.add(sub, weight);
+        slots
     }
 
-    pub(super) fn pool(&self) -> &Pool {
-        &self.pool
+    pub(super) fn is_of(&self, pool: &Pool) -> bool {
+        self.pool.as_ref().is_some_and(|own| Arc::ptr_eq(&own.0, &pool.0))
+    }
+
+    pub(super) fn add(&mut self, sub: SubId, weight: u32) {
+        let stride = (1 << 64) / u128::from(weight);
+        self.members.push(Member { sub, weight, turn: 0, stride, reserved: 0, has_passed: false });
+    }
+
+    /// Returns whether members remain.
+    pub(super) fn remove(&mut self, sub: SubId) -> bool {
+        self.members.retain(|member| member.sub != sub);
+        !self.members.is_empty()
     }
 
     pub(super) fn opens_at(&self) -> Option<Mono> {
         self.opens_at
     }
 
-    /// Divides the free slots among `members`.
-    pub(super) fn allocate(&mut self, members: &mut [&mut Member], now: Mono) {
-        members.iter_mut().for_each(|member| member.granted = 0);
-        let (size, is_strict) = (self.pool.0.size as usize, self.pool.0.is_strict);
-        let mut free = size.saturating_sub(members.iter().map(|member| member.used).sum());
-        if members.iter().any(|member| member.startable > 0) {
-            self.opens_at.get_or_insert(now + FIRST_READS);
+    /// Notes that a member has a message, and returns whether messages may start.
+    pub(super) fn open(&mut self, now: Mono) -> bool {
+        *self.opens_at.get_or_insert(now + FIRST_READS) <= now
+    }
+
+    /// Begins a decision, in which each member has the slots that `used` returns.
+    pub(super) fn begin(&mut self, used: impl Fn(SubId) -> usize) {
+        self.free = self.pool.as_ref().map_or(usize::MAX, |pool| pool.0.size as usize);
+        for member in &mut self.members {
+            self.free = self.free.saturating_sub(used(member.sub));
+            let turn = if member.reserved > 0 { member.turn } else { member.turn.max(self.time) };
+            (member.turn, member.reserved, member.has_passed) = (turn, 0, false);
         }
-        self.turns.retain(|sub, _| members.iter().any(|member| member.sub == *sub));
-        while free > 0 && self.opens_at.is_some_and(|at| at <= now) {
-            let turn_of = |member: &Member| self.turns.get(&member.sub).map_or(self.time, |turn| self.time.max(*turn));
-            let rank = |member: &&mut &mut Member| {
-                (Reverse(if is_strict { member.weight } else { 0 }), turn_of(member), Reverse(member.weight))
-            };
-            let wanting = members.iter_mut().filter(|member| member.granted < member.startable || member.expects_more);
-            let Some(next) = wanting.min_by_key(rank).filter(|member| member.granted < member.startable) else { break };
-            self.time = turn_of(next);
-            self.turns.insert(next.sub, self.time + (1 << 64) / u128::from(next.weight));
-            next.granted += 1;
-            free -= 1;
+    }
+
+    /// The member that may use the next free slot.
+    pub(super) fn next(&self, by_weight: bool) -> Option<SubId> {
+        let is_strict = by_weight && self.pool.as_ref().is_some_and(|pool| pool.0.is_strict);
+        let rank = |of: &&Member| {
+            (Reverse(if is_strict { of.weight } else { 0 }), of.turn + of.reserved * of.stride, Reverse(of.weight))
+        };
+        Some(self.members.iter().filter(|member| self.free > 0 && !member.has_passed).min_by_key(rank)?.sub)
+    }
+
+    pub(super) fn end_turn(&mut self, sub: SubId, turn: Turn) {
+        let Some(member) = self.members.iter_mut().find(|member| member.sub == sub) else { return };
+        match turn {
+            Turn::Started => (self.time, member.turn) = (self.time.max(member.turn), member.turn + member.stride),
+            Turn::Reserved => member.reserved += 1,
+            Turn::Kept => {}
+            Turn::Passed => member.has_passed = true,
+            Turn::Awaited => self.members.iter_mut().for_each(|member| member.has_passed = true),
         }
-        let weights = || members.iter().map(|member| u64::from(member.weight));
-        let (total, lowest) = (weights().sum::<u64>(), weights().min());
-        for member in members {
-            let weight = u64::from(member.weight);
-            let share = match is_strict {
-                true if lowest == Some(weight) => 1,
-                true => size,
-                false => (size as u64 * weight).div_ceil(total) as usize,
-            };
-            member.ahead = free + share;
-        }
+        self.free -= usize::from(matches!(turn, Turn::Started | Turn::Reserved));
+    }
+
+    /// How many messages a member of a pool should fetch beyond those that have a slot.
+    pub(super) fn ahead(&self, sub: SubId) -> Option<usize> {
+        let Settings { size, is_strict, .. } = *self.pool.as_ref()?.0;
+        let weight = u64::from(self.members.iter().find(|member| member.sub == sub)?.weight);
+        let weights = self.members.iter().map(|member| u64::from(member.weight));
+        let share = match is_strict {
+            true if weights.clone().min() == Some(weight) => 1,
+            true => size as usize,
+            false => (u64::from(size) * weight).div_ceil(weights.sum()) as usize,
+        };
+        Some(self.free + share)
     }
 }

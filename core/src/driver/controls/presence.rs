@@ -1,4 +1,5 @@
-//! Registers the limits and the tracking of each consumer, so that an operator can learn of consumers that disagree.
+//! Registers the limits and the tracking of each consumer, so that an operator can learn of consumers that disagree,
+//! and marks the groups that have reached a limit.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -15,6 +16,8 @@ use crate::time::Mono;
 
 const LIFETIME: Duration = Duration::from_secs(30);
 const RENEWAL: Duration = Duration::from_secs(10);
+/// The shortest period over which a group is judged to be throttled, and how long its mark lives.
+const THROTTLED: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(10)];
 
 /// One member of [`key::CONTROLS`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,15 +49,41 @@ pub(super) struct Presence {
     members: Vec<String>,
     brokers: BTreeSet<BrokerId>,
     renew_at: Mono,
+    throttling: Throttling,
+}
+
+/// Measures for how much of the time a limit is reached. A brief burst does not show that more workers would be useless.
+#[derive(Default)]
+struct Throttling {
+    began: Mono,
+    reached_for: Duration,
+    reached_since: Option<Mono>,
+}
+
+impl Throttling {
+    /// Returns whether a period has ended in which the limit was reached for a fifth of the time.
+    fn update(&mut self, is_reached: bool, now: Mono) -> bool {
+        let since = core::mem::replace(&mut self.reached_since, is_reached.then_some(now));
+        since.into_iter().for_each(|since| self.reached_for += now.since(since));
+        self.began + THROTTLED[0] <= now
+            && core::mem::take(&mut self.reached_for) * 5 >= now.since(core::mem::replace(&mut self.began, now))
+    }
 }
 
 impl Presence {
     pub(super) fn new(source: &Source) -> Self {
         let limits = source.settings.limits.iter().map(|limit| format!("limit {} {}", limit.name(), limit.describe()));
-        let settings = limits.chain(source.settings.track.map(|keep| format!("track {}", keep.as_millis())));
+        let view = source.settings.limits.first().map(|_| "view".into());
+        let settings =
+            limits.chain(view).chain(source.settings.track.map(|keep| format!("track {}", keep.as_millis())));
         let members =
             settings.map(|setting| format!("{} {} {} {setting}", source.topic(), source.group(), source.consumer));
-        Self { members: members.collect(), brokers: BTreeSet::new(), renew_at: Mono(0) }
+        Self {
+            members: members.collect(),
+            brokers: BTreeSet::new(),
+            renew_at: Mono(0),
+            throttling: Throttling::default(),
+        }
     }
 
     pub(super) fn deadline(&self) -> Option<Mono> {
@@ -73,6 +102,16 @@ impl Presence {
             }
             pair.iter().for_each(|broker| io.send(*broker, self.call(LIFETIME), Tag::None));
             self.brokers = pair.into_iter().collect();
+        }
+    }
+
+    /// Marks the group while it is throttled. The surveys of views cause a pass often enough to renew the mark.
+    pub(super) fn note_limit(&mut self, is_reached: bool, source: &Source, io: &mut Io<'_>) {
+        if self.throttling.update(is_reached, io.now.mono) {
+            let args = [word(format!("{} {}", source.topic(), source.group())), word(THROTTLED[1].as_millis())];
+            for broker in &self.brokers {
+                io.send(*broker, EXPIRING.call(&[key::THROTTLED.into()], args.clone()), Tag::None);
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! Looks for the cancel marks of waiting messages just before a round, so that a cancelled job takes no token of a rate.
+//! Looks for the cancel marks of waiting messages just before their admission, so that a cancelled job takes no token of a rate.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use core::time::Duration;
@@ -10,22 +10,28 @@ use super::waiting::Waiting;
 use crate::id::{BrokerId, DeliveryId};
 use crate::time::Mono;
 
-/// How long a round waits for the replies, and how long they then stay valid. The start check finds any later mark.
+/// How long messages wait for the replies, and how long they then stay valid. The start check finds any later mark.
 const PATIENCE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(super) struct Screen {
     asked: BTreeSet<DeliveryId>,
-    /// The brokers that have not replied. They are not asked again, so a frozen one delays only one round.
+    /// The brokers that have not replied. They are not asked again, so a frozen one delays only one batch.
     unanswered: BTreeSet<BrokerId>,
-    /// Those of them that the current round waits for.
+    /// Those of them that the current batch waits for.
     awaited: BTreeSet<BrokerId>,
     until: Mono,
 }
 
 impl Screen {
-    /// How many of the first messages may enter a round. If none, their brokers are being asked.
-    pub(super) fn passed(&mut self, waiting: &VecDeque<Waiting>, source: &Source, io: &mut Io<'_>) -> usize {
+    /// How many of the messages after the `reserved` ones may be offered. If none, their brokers are being asked.
+    pub(super) fn passed(
+        &mut self,
+        waiting: &VecDeque<Waiting>,
+        reserved: usize,
+        source: &Source,
+        io: &mut Io<'_>,
+    ) -> usize {
         let now = io.now.mono;
         if !self.awaited.is_empty() {
             if now < self.until {
@@ -34,11 +40,11 @@ impl Screen {
             self.awaited.clear();
             self.until = now + PATIENCE;
         }
-        let passed = waiting.iter().take_while(|of| self.asked.contains(&of.delivery.delivery)).count();
+        let passed = waiting.iter().skip(reserved).take_while(|of| self.asked.contains(&of.delivery.delivery)).count();
         if now < self.until && passed > 0 {
             return passed;
         }
-        let first = || waiting.iter().take(BATCH).map(|message| &message.delivery);
+        let first = || waiting.iter().skip(reserved).take(BATCH).map(|message| &message.delivery);
         self.asked = first().map(|delivery| delivery.delivery).collect();
         for (broker, deliveries, call) in mark_queries(source, first()) {
             if self.unanswered.insert(broker) {

@@ -25,7 +25,7 @@ impl Signals {
         Self { state: Mutex::new(State::default()), is_holding: AtomicBool::new(false) }
     }
 
-    /// Whether the gate holds messages back, or has snoozed some that are not back yet.
+    /// Whether the gate holds messages back, has snoozed some that are not back yet, or tenants wait for a limit.
     pub(in crate::driver) fn is_holding(&self) -> bool {
         self.is_holding.load(Ordering::Relaxed)
     }

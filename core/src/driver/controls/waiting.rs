@@ -1,7 +1,8 @@
 //! A message that a gate holds back, and its delivery count on the broker.
 //!
 //! A broker counts a delivery when a consumer fetches the message. While the message waits, the consumer lowers that count
-//! by one, so that a crash uses no attempt. It restores the count before a handler starts.
+//! by one, so that a crash uses no attempt. It restores the count before a handler starts. With a limit per tenant,
+//! messages arrive uncounted.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -9,6 +10,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::Source;
+use super::admission::{Grants, Needs};
 use super::io::{Io, Tag};
 use super::script::{Lua, word};
 use crate::engine::Engine;
@@ -25,24 +27,36 @@ const BATCH: usize = 100;
 pub(super) struct Waiting {
     pub(super) delivery: Delivery,
     pub(super) since: Mono,
+    pub(super) needs: Needs,
+    /// Empty until the admission starts the message.
+    pub(super) grants: Grants,
     is_counted: bool,
 }
 
 impl Waiting {
+    fn new(delivery: Delivery, needs: Needs, is_counted: bool, since: Mono) -> Self {
+        Self { delivery, since, needs, grants: Grants::default(), is_counted }
+    }
+
     pub(super) fn is_counted(&self) -> bool {
         self.is_counted
     }
 }
 
 /// The messages in the engine's ordering queues. They have not reached the gate, but wait for it all the same.
-#[derive(Default)]
 pub(super) struct Queued {
+    arrive_counted: bool,
     uncounted: BTreeSet<DeliveryId>,
     /// The length of the queues at the last review.
     blocked: u32,
 }
 
 impl Queued {
+    pub(super) fn new(source: &Source) -> Self {
+        let arrive_counted = source.tenancy.as_ref().is_none_or(|tenancy| !tenancy.has_limits());
+        Self { arrive_counted, uncounted: BTreeSet::new(), blocked: 0 }
+    }
+
     pub(super) fn has_grown(&self, sub: SubId, engine: &Engine) -> bool {
         engine.blocked(sub) > self.blocked
     }
@@ -51,14 +65,15 @@ impl Queued {
     pub(super) fn review(&mut self, sub: SubId, is_closed: bool, io: &Io<'_>) -> Vec<Waiting> {
         self.blocked = io.engine.blocked(sub);
         self.uncounted.retain(|delivery| io.engine.is_in_flight(*delivery));
-        let queued = is_closed.then(|| io.engine.queued(sub)).into_iter().flatten();
+        let queued = (is_closed && self.arrive_counted).then(|| io.engine.queued(sub)).into_iter().flatten();
         let counted = queued.filter(|delivery| self.uncounted.insert(delivery.delivery));
-        counted.map(|delivery| Waiting { delivery: delivery.clone(), since: io.now.mono, is_counted: true }).collect()
+        counted.map(|delivery| Waiting::new(delivery.clone(), Needs::default(), true, io.now.mono)).collect()
     }
 
     /// Converts any message that reaches the gate.
-    pub(super) fn on_delivery(&mut self, delivery: Delivery, now: Mono) -> Waiting {
-        Waiting { is_counted: !self.uncounted.remove(&delivery.delivery), delivery, since: now }
+    pub(super) fn on_delivery(&mut self, delivery: Delivery, needs: Needs, now: Mono) -> Waiting {
+        let is_counted = self.arrive_counted && !self.uncounted.remove(&delivery.delivery);
+        Waiting::new(delivery, needs, is_counted, now)
     }
 }
 

@@ -34,7 +34,8 @@ async fn every_control_works_with_the_smallest_acl_in_a_namespace() {
     ids.push(
         within(topic.clone().debounce(Duration::from_millis(20)).send(Message::new("x").key("c"))).await.unwrap().id,
     );
-    let (shared, keyed) = (Limit::new("api").rate(10).concurrency(1), Limit::new("key").rate(5).per_key());
+    let (shared, keyed) =
+        (Limit::new("api").rate(10).concurrency(1), Limit::new("key").rate(5).concurrency_each(1).per_key());
     let group = topic.group("g").track(PATIENCE).limit(shared).unwrap().limit(keyed).unwrap();
     tokio::spawn(group.clone().pool(&Pool::strict(2), 1).unwrap().run(async |job: Job| job.set_result("ok")));
     for id in ids {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use flota_tokio::op::{Order, Policy, Retention, Settled};
 use flota_tokio::topic::When;
-use flota_tokio::{CallError, Error, Job, Letters, Message, Position, Request};
+use flota_tokio::{CallError, Error, Job, Letters, Limit, Message, Position, Request};
 
 use crate::smoke::fleet::Fleet;
 use crate::support::{stream, within};
@@ -18,6 +18,7 @@ pub(crate) async fn all(fleet: &Fleet) {
         topics(fleet),
         exclusive_partitions(fleet),
         dedupe(fleet),
+        tenants(fleet),
         broadcast(fleet),
         calls(fleet),
         lists(fleet),
@@ -35,6 +36,21 @@ async fn finish(job: Job) -> String {
     let body = text(job.body());
     assert_eq!(within(job.done()).await.unwrap(), Settled::Ok);
     body
+}
+
+/// One key whose messages have two tenants, each with limits.
+async fn tenants(fleet: &Fleet) {
+    let client = fleet.client().await;
+    let (imports, bodies) = (client.topic("imports"), ["a1", "a2", "b1", "a3", "b2"]);
+    for body in bodies {
+        within(imports.send(Message::new(body).key("k").header("tenant", &body[..1]))).await.unwrap();
+    }
+    let limit = Limit::new("tenant").rate(5).concurrency_each(1).per_header("tenant");
+    let mut jobs = within(imports.group("g").order(Order::Key).limit(limit).unwrap().subscribe()).await.unwrap();
+    for body in bodies {
+        assert_eq!(finish(within(jobs.next()).await.unwrap()).await, body);
+    }
+    within(jobs.close(GRACE)).await.unwrap();
 }
 
 /// Retries, delays, dead letters and at-most-once sends.

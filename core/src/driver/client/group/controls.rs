@@ -1,9 +1,9 @@
-//! The settings of a group that hold messages back or follow them: limits, pools and tracking.
+//! The settings of a group that hold messages back or follow them: limits, fairness, pools and tracking.
 
 use core::time::Duration;
 
 use super::{Capacity, Group, Topic};
-use crate::driver::controls::{InvalidSetting, Limit, Pool};
+use crate::driver::controls::{InvalidSetting, Limit, Per, Pool};
 
 impl Group {
     /// Applies a [`Limit`] that all workers share. With several, a message starts when all of them allow it.
@@ -16,6 +16,40 @@ impl Group {
     /// If the limit's name or numbers are invalid, or the group already has a limit of that name.
     pub fn limit(mut self, limit: Limit) -> Result<Self, InvalidSetting> {
         self.controls.add_limit(limit)?;
+        Ok(self)
+    }
+
+    /// Lets the message keys take turns, so that one with a large backlog does not delay the others. Default: off.
+    ///
+    /// Each key is a *tenant*, and the messages without one are another. A lone tenant gets all handlers. Consumers sort the
+    /// backlog on each broker, where a waiting message then takes 120 to 500 bytes more. A tenant gets turns on each broker that
+    /// has its messages, or in each such partition of an exclusive group. A turn counts messages, and not their time. With
+    /// [`Order::Partition`](crate::op::Order::Partition), no message can pass another, so this has no effect.
+    ///
+    /// ```
+    /// # use flota_core::driver::{Client, HandlerResult, Job};
+    /// # async fn import(_: Job) -> HandlerResult { Ok(()) }
+    /// # async fn example(client: Client) -> HandlerResult {
+    /// client.topic("imports").group("load").fair_by_key().concurrency(8).run(import).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn fair_by_key(mut self) -> Self {
+        self.controls.set_fair(Per::Key);
+        self
+    }
+
+    /// Like [`fair_by_key`](Self::fair_by_key), with a tenant for each value of the header `name`. In an ordered group, a key
+    /// keeps its order even if its messages have different tenants.
+    ///
+    /// # Errors
+    ///
+    /// If `name` is empty.
+    pub fn fair_by_header(mut self, name: &str) -> Result<Self, InvalidSetting> {
+        if name.is_empty() {
+            return Err(InvalidSetting::new("invalid fairness: the header name is empty"));
+        }
+        self.controls.set_fair(Per::Header(name.into()));
         Ok(self)
     }
 

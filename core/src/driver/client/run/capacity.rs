@@ -83,6 +83,8 @@ impl Capacity {
 pub(in crate::driver) struct Jobs {
     pub(in crate::driver) feed: Feed,
     pub(in crate::driver) origin: Arc<Origin>,
+    /// The jobs that the application has said it holds at once.
+    concurrency: u32,
     prefetch: Prefetch,
     pacer: Option<Pacer>,
     /// The origin's count of failures when the subscription was last known not to be paused.
@@ -100,6 +102,7 @@ impl Jobs {
         Ok(Self {
             feed: client.feed(source, bounds.prefetch, origin.controls.clone()).await?,
             origin,
+            concurrency: bounds.concurrency,
             prefetch: bounds.prefetch,
             pacer,
             failures: 0,
@@ -113,6 +116,8 @@ impl Jobs {
         let Poll::Ready(next) = self.feed.queue().poll_next(cx) else {
             self.observe_concurrency();
             if self.origin.controls.is_some() {
+                let free = (self.concurrency as usize + 1).saturating_sub(Arc::strong_count(&self.origin));
+                self.feed.queue().want(if self.pacer.is_some() { 1 } else { free.max(1) });
                 self.feed.announce_demand();
             }
             return Poll::Pending;

@@ -1,7 +1,8 @@
 //! Claims and sends the ticks that [`Ticks`] chooses.
 //!
-//! The schedule's record [`Pair`] stores the last tick that was sent. A scheduler claims the next tick on both
-//! brokers, sends its message, and then raises the last tick. The others keep checking until then, or until the claim expires.
+//! The brokers store the last tick that was sent. A scheduler claims the next tick on all of them, so that one shared broker
+//! is enough, sends its message, and then raises the last tick. The others keep checking until then, or until the claim
+//! expires. Between ticks, only the schedule's record [`Pair`] is written.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -91,6 +92,8 @@ struct Scheduler<'a> {
     member: String,
     id: u64,
     ticks: Ticks<'a>,
+    /// This scheduler has finished a tick that not all brokers know of.
+    has_news: bool,
     /// The pause after the application has failed to build a message.
     build_pause: Duration,
     next_warning: u64,
@@ -102,7 +105,7 @@ impl<'a> Scheduler<'a> {
         let now = wall(job.topic.client()).await?;
         job.report_start(now);
         let ticks = Ticks::new(&job.schedule, job.catch_up, now);
-        let mut scheduler = Self { job, member, id: 0, ticks, build_pause: POLL, next_warning: 0 };
+        let mut scheduler = Self { job, member, id: 0, ticks, has_news: false, build_pause: POLL, next_warning: 0 };
         // The pair may have changed while no scheduler ran.
         let (records, broker_ms) = loop {
             match admin::read_schedule(scheduler.client(), &key::schedule(&scheduler.member)).await {
@@ -112,7 +115,7 @@ impl<'a> Scheduler<'a> {
             }
             scheduler.client().sleep(POLL).await?;
         };
-        scheduler.id = scheduler.pair().await?.1;
+        scheduler.id = scheduler.brokers().await?.1;
         let past = scheduler.ticks.resume(&records, broker_ms);
         if let Some(tick) = past {
             let message = format!("{} has changed, and does not catch up on {}", job.title(), text(tick));
@@ -128,8 +131,8 @@ impl<'a> Scheduler<'a> {
         self.job.topic.client()
     }
 
-    /// The record pair, and a random number.
-    async fn pair(&self) -> Result<(Pair, u64), Stopped> {
+    /// All brokers, beginning with the record pair, and a random number.
+    async fn brokers(&self) -> Result<(Pair, u64), Stopped> {
         let request = |ticket| message::Message::Control(Request::Pair(self.member.as_str().into(), ticket).into());
         match self.client().inbox().push_with_ticket(request).await {
             Ok(Completion::Pair(pair)) => Ok(*pair),
@@ -137,12 +140,16 @@ impl<'a> Scheduler<'a> {
         }
     }
 
-    /// Exchanges the last tick with the pair, and claims `tick` unless it is 0. Returns the time and whether this scheduler
-    /// has the claim, or `None` if the pair cannot decide.
+    /// Exchanges the last tick with the brokers, and claims `tick` unless it is 0. Returns the time and whether this scheduler
+    /// has the claim, or `None` if they cannot decide.
     async fn write(&mut self, tick: u64) -> Result<Option<(u64, bool)>, Stopped> {
         let keys = [key::schedule(&self.member), key::SCHEDULES.into()];
         let (mut broker_ms, mut has_claim) = (None, tick > 0);
-        for broker in self.pair().await?.0 {
+        let brokers = self.brokers().await?.0;
+        for (rank, broker) in brokers.into_iter().enumerate() {
+            if rank >= 2 && !has_claim && !self.has_news {
+                break;
+            }
             let (last, next, sent) =
                 (self.ticks.last(), self.ticks.upcoming().unwrap_or(0), self.ticks.sent().unwrap_or(0));
             let [claim, record] = [CLAIM, RECORD].map(|time| time.as_millis() as u64);
@@ -160,13 +167,14 @@ impl<'a> Scheduler<'a> {
                     broker_ms = broker_ms.max(Some(now));
                     has_claim &= claimed == 1;
                 }
-                // The other broker decides alone.
+                // The other brokers decide alone.
                 Err(Fault::Refused(refused)) => {
                     self.warn(&Error::Op(crate::op::OpError::Refused(refused.clone()))).await?
                 }
                 _ => return Ok(None),
             }
         }
+        self.has_news &= broker_ms.is_none();
         let wall = wall(self.client()).await?;
         Ok(broker_ms.map(|broker_ms| (wall.min(broker_ms), has_claim)))
     }
@@ -283,6 +291,7 @@ impl<'a> Scheduler<'a> {
     /// Records that a tick was sent or skipped, at once, because the scheduler may be about to stop.
     async fn finish(&mut self, tick: u64) -> Result<(), Stopped> {
         self.ticks.finish(tick);
+        self.has_news = true;
         if self.write(0).await?.is_none() {
             self.write(0).await?;
         }

@@ -73,7 +73,7 @@ pub use scheduled_list::{ScheduledMessage, ScheduledSelection};
 pub(super) use scope::Shared;
 pub use snapshot::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
-    ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
+    ShardSnapshot, Snapshot, TenantSnapshot, TopicKind, TopicSnapshot,
 };
 pub use tail::{Seen, Tail};
 pub use tracked::{Cancellation, JobStatus, TrackedState};

@@ -54,7 +54,7 @@ pub mod unlisted {
         Drain, Drained, Finding, GroupChange, GroupReport, GroupSnapshot, GroupState, GroupStatus, Grown, InUse,
         JobList, JobState, Left, LeftKind, Letters, ListedJob, Moment, Monitor, NewestDeadLetters,
         PartitionGroupSnapshot, PartitionReport, PartitionSnapshot, Position, Retained, RosterEntry, RosterState,
-        ScheduledMessage, ScheduledSelection, Seen, ShardSnapshot, Snapshot, Sweep, Swept, Tail, TopicKind,
-        TopicOnBroker, TopicReport, TopicSnapshot,
+        ScheduledMessage, ScheduledSelection, Seen, ShardSnapshot, Snapshot, Sweep, Swept, Tail, TenantSnapshot,
+        TopicKind, TopicOnBroker, TopicReport, TopicSnapshot,
     };
 }

@@ -42,7 +42,7 @@ pub use admin::{
 };
 pub use admin::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
-    ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
+    ShardSnapshot, Snapshot, TenantSnapshot, TopicKind, TopicSnapshot,
 };
 pub use admin::{Cancellation, JobStatus, TrackedState};
 pub use admin::{Doctor, Finding, RosterEntry, RosterState};

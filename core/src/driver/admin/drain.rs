@@ -415,7 +415,7 @@ impl Drain {
         now_ms: u64,
         now: &mut Drained,
     ) -> Result<(), Error> {
-        let partitions = broker.reports(topic, &found.unfinished, now_ms).await?;
+        let (partitions, _) = broker.reports(topic, &found.unfinished, now_ms).await?;
         let live = broker.live_groups(topic, found, &partitions).await?;
         let (first, paused) = (now.left.len(), settings.groups(topic));
         let mut add = |group: Option<&str>, kind, messages, consumed| {
@@ -520,14 +520,17 @@ impl Broker {
         Ok(self.read(words(["EXISTS", key::DRAINING]), parse::number).await? > 0)
     }
 
+    /// Also returns the groups with throttled tenants, whose backlog may last for hours.
     async fn reports(
         &self,
         topic: &str,
         partitions: &BTreeSet<u32>,
         now_ms: u64,
-    ) -> Result<Vec<PartitionReport>, Error> {
+    ) -> Result<(Vec<PartitionReport>, BTreeSet<String>), Error> {
         let partitions = super::snapshot::Reader::at(self.clone(), now_ms).partitions(topic, partitions).await?;
-        Ok(partitions.into_iter().map(super::reports::partition_report).collect())
+        let parts = partitions.iter().flat_map(|partition| &partition.groups);
+        let throttled = parts.filter(|part| part.throttled > 0).map(|part| part.group.clone()).collect();
+        Ok((partitions.into_iter().map(super::reports::partition_report).collect(), throttled))
     }
 
     /// The groups with a recently active consumer. Every partition is checked, because each may have its own consumer.

@@ -20,7 +20,7 @@ use crate::key::{self, Key};
 use crate::name::{is_name, parse_reader_name};
 use crate::position::Position;
 use crate::reply::{Reply, StreamId};
-use crate::script::{FREE, Script};
+use crate::script::{FREE, Script, WAITING};
 use crate::topic::BadName;
 use crate::topic::partitions::{Count, registrations};
 use crate::topic::registry::Registry;
@@ -290,7 +290,8 @@ impl Admin {
         for partition in self.partitions(broker, Some(topic)).await?.remove(topic).unwrap_or_default() {
             for group in broker.groups(topic, partition).await? {
                 let holders = broker.consumers(&key::partition(topic, partition), &group.name).await?;
-                let there = holders.into_iter().filter(|(name, _, idle_ms)| is_wanted(name, *idle_ms));
+                let there =
+                    holders.into_iter().filter(|(name, _, idle_ms)| name != WAITING && is_wanted(name, *idle_ms));
                 found.extend(there.map(|(name, ..)| (group.name.clone(), name)));
             }
         }

@@ -65,6 +65,11 @@ pub(super) fn oldest_pending(reply: &Reply) -> Option<Option<StreamId>> {
     if oldest.is_nil() { Some(None) } else { id(oldest).map(Some) }
 }
 
+/// The ids in the extended form of `XPENDING`.
+pub(super) fn pending(reply: &Reply) -> Option<Vec<StreamId>> {
+    reply.view().items()?.map(|row| id(row.items()?.next()?)).collect()
+}
+
 /// `SCAN`: the next cursor and the keys. Keys that are not UTF-8 cannot be Flota's, and are skipped.
 pub(super) fn scan(reply: &Reply) -> Option<(String, Vec<String>)> {
     let mut items = reply.view().items()?;

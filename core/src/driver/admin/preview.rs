@@ -183,7 +183,7 @@ impl<'a> Stream<'a> {
             while after < until {
                 let (from, to, count) = (format!("({after}"), format!("{until}"), format!("{COUNTED}"));
                 let command = words(["XPENDING", self.key.as_str(), &group.name, &from, &to, &count]);
-                let page = self.broker.read(command, parse_pending).await?;
+                let page = self.broker.read(command, parse::pending).await?;
                 after = page.last().copied().filter(|last| *last > after).unwrap_or(until);
                 ids.extend(page);
             }
@@ -267,9 +267,4 @@ fn parse_step(reply: &Reply) -> Option<Step> {
     let mut parts = reply.view().items()?;
     let (entries, more) = (parse::unsigned(parts.next()?)?, parts.next()?.as_int()? == 1);
     Some(Step { entries, more, last: parts.next().and_then(parse::id) })
-}
-
-/// The ids in the extended form of `XPENDING`.
-fn parse_pending(reply: &Reply) -> Option<Vec<StreamId>> {
-    reply.view().items()?.map(|row| parse::id(row.items()?.next()?)).collect()
 }

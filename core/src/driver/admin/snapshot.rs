@@ -13,6 +13,7 @@ mod reader;
 mod requests;
 mod server;
 mod shard;
+mod tenants;
 mod topic;
 
 use alloc::vec::Vec;
@@ -20,7 +21,7 @@ use alloc::vec::Vec;
 use self::inventory::TopicKeys;
 pub use self::model::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, PartitionGroupSnapshot, PartitionSnapshot, ShardSnapshot,
-    Snapshot, TopicKind, TopicSnapshot,
+    Snapshot, TenantSnapshot, TopicKind, TopicSnapshot,
 };
 pub use self::monitor::Monitor;
 pub(super) use self::reader::Reader;

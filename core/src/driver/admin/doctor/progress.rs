@@ -63,9 +63,11 @@ impl Subject<'_> {
         for group in &topic.groups {
             let finding = match group.state {
                 GroupState::Paused => (unfinished(group) > 0).then(|| self.paused(group)),
-                _ if self.running(group).next().is_some() => {
-                    self.stalled(group).or_else(|| self.failing(group)).or_else(|| self.late(group))
-                }
+                _ if self.running(group).next().is_some() => self
+                    .stalled(group)
+                    .or_else(|| self.failing(group))
+                    .or_else(|| self.throttled(group))
+                    .or_else(|| self.late(group)),
                 _ if unfinished(group) > 0 => Some(self.unattended(group)),
                 _ => self.failing(group),
             };
@@ -123,7 +125,7 @@ impl Subject<'_> {
             _ if !is_holding && group.is_established && is_refusing(group) => {
                 (level(waited_ms, None).min(Level::Warn), "release messages without handling them".into())
             }
-            (_, Some(idle_ms)) if !is_holding => {
+            (_, Some(idle_ms)) if !is_holding && !is_throttled(group) => {
                 (level(waited_ms, Some(idle_ms)).min(Level::Warn), format!("have taken none for {}", duration(idle_ms)))
             }
             _ => return None,
@@ -154,6 +156,18 @@ impl Subject<'_> {
                 format!("fix the handler; {jobs} and the consumers' logs show the errors"),
             )
         })
+    }
+
+    /// Consumers are ready, but a limit holds the backlog back.
+    fn throttled(&self, group: &GroupSnapshot) -> Option<Finding> {
+        let level = if group.undelivered_ms >= BEHIND_MS { Level::Warn } else { Level::Info };
+        let largest = group.tenants.iter().find(|tenant| tenant.is_throttled);
+        let largest = largest.map(|of| format!(", {} of them for tenant {}", of.waiting, text::quoted(&of.name)));
+        let (name, backlog, largest) = (self.describe(group), backlog(group), largest.unwrap_or_default());
+        let message = format!("{name} is throttled by a limit, and has {backlog}{largest}");
+        let hint =
+            format!("more consumers would not help: raise the limit, or send less; see {}", self.groups_command());
+        is_throttled(group).then(|| Finding::new(level, "group_throttled", message, hint))
     }
 
     /// Consumers work, but some messages wait too long. The age of a message that is being handled does not count.
@@ -277,6 +291,12 @@ pub(super) fn service(name: &str, requests: &Requests) -> Option<Finding> {
 fn is_refusing(group: &GroupSnapshot) -> bool {
     let mut released = group.consumers.iter().filter(|consumer| consumer.name == FREE && consumer.pending > 0);
     released.any(|free| group.lag > 0 || free.idle_ms >= Some(HANDOVER_MS))
+}
+
+/// Whether most of the lag waits for a limit, and no other tenant is behind.
+fn is_throttled(group: &GroupSnapshot) -> bool {
+    let is_behind = group.tenants.iter().any(|tenant| !tenant.is_throttled && tenant.oldest_ms >= Some(BEHIND_MS));
+    group.throttled > group.lag / 2 && (group.throttled == group.lag || !is_behind)
 }
 
 fn holds(shard: &ShardSnapshot, group: &GroupSnapshot) -> bool {

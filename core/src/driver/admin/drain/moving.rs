@@ -3,7 +3,7 @@
 //! An entry that no group has received goes to the target's partition, once. Any other goes to the retry stream of each
 //! group that has not handled it, so that the other groups do not receive it again.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::slice::from_ref;
@@ -17,6 +17,7 @@ use super::queues::Queue;
 use super::settings::Settings;
 use super::targets::Targets;
 use super::{Broker, Drain, SILENT_MS};
+use crate::diagnostic::Diagnostic;
 use crate::driver::admin::{PAGE, PartitionReport, parse, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
@@ -39,7 +40,8 @@ enum Selection {
 
 impl Drain {
     /// Moves the messages that will not be consumed here soon to other brokers: the backlog of paused groups and of groups and list
-    /// queues without consumers, topics without groups, scheduled messages, retries that are not due, and dead letters. The backlog of a group
+    /// queues without consumers, topics without groups, scheduled messages, retries that are not due, dead letters, and a
+    /// backlog of throttled tenants unless its group is exclusive. The backlog of a group
     /// that Flota did not create stays, because its consumers do not read retry streams. So do the entries of an
     /// [adopted stream](crate::driver::Client::stream).
     ///
@@ -137,7 +139,8 @@ struct Selected {
 impl Mover<'_> {
     async fn topic(&mut self, name: &str, topic: &Topic, now_ms: u64) -> Result<(), Error> {
         let (source, store) = (self.source, self.store);
-        let reports = source.reports(name, &topic.unfinished, now_ms).await?;
+        let (reports, throttled) = source.reports(name, &topic.unfinished, now_ms).await?;
+        let throttled = self.without_exclusive(name, throttled).await?;
         let mut running = source.live_groups(name, topic, &reports).await?;
         let registered = self.settings.groups(name);
         running.retain(|group| registered.get(group.as_str()) != Some(&true));
@@ -146,8 +149,13 @@ impl Mover<'_> {
             if report.groups.is_empty() && !key::is_adopted(name) {
                 self.transfer(Container::Shared { partition, groups: &[], deletes: true }).await?;
             }
-            let selected =
-                self.select(name, report, |group| registered.contains_key(group), |group| running.contains(group));
+            let selected = self.select(
+                name,
+                report,
+                |group| registered.contains_key(group),
+                |group| running.contains(group),
+                &throttled,
+            );
             let result = self.backlog(partition, &selected).await;
             self.courier.defer(result);
             for group in report.groups.iter().filter(|group| group.retrying > 0) {
@@ -168,16 +176,34 @@ impl Mover<'_> {
         Ok(())
     }
 
+    /// A move could break the order of a running exclusive group, so the drain waits for it, and says why.
+    async fn without_exclusive(&self, topic: &str, throttled: BTreeSet<String>) -> Result<BTreeSet<String>, Error> {
+        let mut shared = BTreeSet::new();
+        for group in throttled {
+            if self.source.owners(topic, &group).await?.is_empty() {
+                shared.insert(group);
+            } else if self.settings.groups(topic).get(group.as_str()) == Some(&false) {
+                let message =
+                    alloc::format!("the drain waits for throttled tenants of the exclusive group {group} of {topic}");
+                let remedy = "to move their messages in order, pause the group until the drain has ended";
+                self.drain.warn(Diagnostic::warning("drain_throttled", message).with_remedy(remedy));
+            }
+        }
+        Ok(shared)
+    }
+
     fn select(
         &self,
         topic: &str,
         report: &PartitionReport,
         is_registered: impl Fn(&str) -> bool,
         is_running: impl Fn(&str) -> bool,
+        throttled: &BTreeSet<String>,
     ) -> Selected {
         let with_backlog = report.groups.iter().filter(|group| group.pending.saturating_add(group.lag) > 0);
         let mut groups: Vec<String> = with_backlog.map(|group| group.group.clone()).collect();
-        groups.retain(|group| is_registered(group) && (!is_running(group) || self.selection >= Selection::Undelivered));
+        let is_slow = |group: &String| !is_running(group) || throttled.contains(group);
+        groups.retain(|group| is_registered(group) && (is_slow(group) || self.selection >= Selection::Undelivered));
         let idle = groups.iter().filter(|group| !is_running(group)).cloned().collect();
         let is_whole = groups.len() == report.groups.len() && groups.len() == self.settings.groups(topic).len();
         Selected { groups, idle, can_share: is_whole && !self.settings.has_length_limit(topic) }

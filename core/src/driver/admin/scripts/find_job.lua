@@ -51,9 +51,10 @@ local function search_stream(stream, index, position)
   local oldest, read = positions(stream)
   local function examine(entry_id)
     local is_read = not is_before(read, entry_id)
-    local is_settled = is_read and not redis.call('XPENDING', stream, group, entry_id, entry_id, 1)[1]
-    local entry = not is_settled and redis.call('XRANGE', stream, entry_id, entry_id)[1]
-    if entry then add(is_read and 'pending' or 'unread', now, job_of(entry[2], stream, entry_id)) end
+    local pending = is_read and redis.call('XPENDING', stream, group, entry_id, entry_id, 1)[1]
+    local entry = (pending or not is_read) and redis.call('XRANGE', stream, entry_id, entry_id)[1]
+    local place = pending and pending[2] ~= '@waiting' and 'pending' or 'unread'
+    if entry then add(place, now, job_of(entry[2], stream, entry_id)) end
   end
   local known = redis.pcall('HMGET', index, '@from', '@to', string.sub(id, -3))
   if known[2] and full == nil then full = is_full() end -- before the first write

@@ -1,4 +1,4 @@
--- Reads the next jobs of a stream or a retry bucket, and shortens them on the server.
+-- Reads the next jobs of a stream or a retry bucket, and shortens them on the server. Needs lib/padded.lua.
 -- KEYS: a stream, or a retry bucket's items and bodies.
 -- ARGV: the kind ('unread', 'released', 'running' or 'retry'), the group, 1 if Flota wrote the entries, the cursor; the
 -- most jobs and bytes to examine, the most bytes of a value; then the ids to return, if not all.
@@ -48,12 +48,26 @@ local function read_unread()
   return true
 end
 
+-- The next pending entries, last first. Tenant queues can hold millions, so each consumer's are read separately.
+local function next_pending()
+  local found = {}
+  for _, owner in ipairs(redis.call('XPENDING', KEYS[1], group)[4] or {}) do
+    local is_wanted = (owner[1] == '@free' or owner[1] == '@waiting') == (kind == 'released')
+    for _, pending in ipairs(is_wanted and redis.call('XPENDING', KEYS[1], group, cursor, '+', most, owner[1]) or {}) do
+      found[#found + 1], pending.rank = pending, padded(pending[1])
+    end
+  end
+  table.sort(found, function(a, b) return a.rank > b.rank end)
+  return found
+end
+
+local has_queues = kind == 'running' and redis.call('XPENDING', KEYS[1], group, '-', '+', 1, '@waiting')[1]
+local listed = (kind == 'released' or has_queues) and next_pending()
 local function read_pending()
-  local consumer = kind == 'released' and { '@free' } or {}
-  local pending = redis.call('XPENDING', KEYS[1], group, cursor, '+', 1, unpack(consumer))[1]
+  local pending = table.remove(listed or redis.call('XPENDING', KEYS[1], group, cursor, '+', 1))
   if not pending then return false end
   rank, cursor = pending[1], '(' .. pending[1]
-  local entry = (pending[2] == '@free') == (kind == 'released') and redis.call('XRANGE', KEYS[1], rank, rank)[1]
+  local entry = (listed or pending[2] ~= '@free') and redis.call('XRANGE', KEYS[1], rank, rank)[1]
   if entry then add(entry[2], '', pending) end
   return true
 end

@@ -50,7 +50,8 @@ end
 for _, group in ipairs(groups) do
   for _, held in ipairs(group.held) do
     local id, owner, deliveries = held[1], held[2], math.min(held[4], 2147483647)  -- XNACK can set the largest count
-    if by_id[id] and (owner == me or owner == '@free' or owner == '' or held[3] >= tonumber(ARGV[5])) then
+    local is_unheld = owner == '@free' or owner == '@waiting' or owner == ''
+    if by_id[id] and (owner == me or is_unheld or held[3] >= tonumber(ARGV[5])) then
       redis.call('XCLAIM', stream, group.name, me, 0, id, 'RETRYCOUNT', deliveries, 'JUSTID')
       note(id, group, deliveries)
     end

@@ -39,6 +39,10 @@ fn topic(kind: TopicKind, name: String, mut shards: Vec<Shard>, is_partial: bool
         let parts = [group.lag, group.pending, group.overdue_retries, topic.counts.overdue];
         group.backlog = parts.into_iter().fold(0, u64::saturating_add);
         group.lag_is_lower_bound |= is_partial;
+        group.tenants = super::tenants::largest(core::mem::take(&mut group.tenants));
+        if shards.iter().any(|shard| shard.throttled.contains(&group.name)) {
+            group.throttled = group.lag;
+        }
         if kind == TopicKind::Queue {
             group.state = GroupState::Live;
         }
@@ -110,6 +114,8 @@ impl GroupSnapshot {
             consume_rate: None,
             consumers: Vec::new(),
             undelivered_ms: 0,
+            throttled: 0,
+            tenants: Vec::new(),
             attended_ms: None,
             is_established: false,
         }
@@ -144,6 +150,8 @@ impl GroupSnapshot {
         self.overdue_retries = self.overdue_retries.saturating_add(part.overdue_retries);
         self.oldest_ms = self.oldest_ms.max(part.oldest_ms);
         self.undelivered_ms = self.undelivered_ms.max(part.undelivered_ms);
+        self.throttled = self.throttled.saturating_add(part.throttled);
+        self.tenants.extend_from_slice(&part.tenants);
     }
 }
 

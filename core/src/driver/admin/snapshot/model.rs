@@ -228,8 +228,14 @@ pub struct GroupSnapshot {
     /// Retries that are due. The group's consumers move them to the retry stream, so they accumulate while none runs.
     pub overdue_retries: u64,
     /// The work that a consumer could do now: lag, pending messages, overdue retries and the topic's overdue scheduled
-    /// messages. Use this figure to scale consumers.
+    /// messages. To scale consumers, use this figure less `throttled`.
     pub backlog: u64,
+    /// The part of the lag that waits for a [`Limit`](crate::driver::Limit), so that more consumers would not help. It is
+    /// an estimate if a broker has over 100 waiting tenants.
+    pub throttled: u64,
+    /// The ten tenants with the most waiting messages, largest first. Empty without
+    /// [fairness](crate::driver::Group::fair_by_key) or a limit per tenant.
+    pub tenants: Vec<TenantSnapshot>,
     /// The age of the oldest pending or undelivered message, in milliseconds by its broker's clock.
     pub oldest_ms: Option<u64>,
     /// Messages settled per second since the previous snapshot of a [`Monitor`](super::Monitor). `None` when
@@ -243,6 +249,21 @@ pub struct GroupSnapshot {
     pub(in crate::driver::admin) attended_ms: Option<u64>,
     /// Whether a connected consumer has finished starting.
     pub(in crate::driver::admin) is_established: bool,
+}
+
+/// The waiting messages of one tenant of a [`GroupSnapshot`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TenantSnapshot {
+    /// The key or header value, shortened if it has over 80 bytes, and empty for messages without one. Treat it as
+    /// untrusted text.
+    pub name: String,
+    /// Its part of the lag, on the brokers where it is among the 100 largest tenants.
+    pub waiting: u64,
+    /// Whether it waits for its own limit.
+    pub is_throttled: bool,
+    /// The age of its next message in milliseconds, if that was read.
+    pub oldest_ms: Option<u64>,
 }
 
 /// The part of a topic that one broker holds.
@@ -292,4 +313,8 @@ pub struct PartitionGroupSnapshot {
     /// The consumer that holds the partition's lease, if the group uses leases.
     pub owner: Option<String>,
     pub(super) undelivered_ms: u64,
+    /// The part of the lag that is in tenant queues.
+    pub(super) waiting: u64,
+    pub(in crate::driver::admin) throttled: u64,
+    pub(super) tenants: Vec<TenantSnapshot>,
 }

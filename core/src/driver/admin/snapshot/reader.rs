@@ -70,6 +70,7 @@ impl Reader {
         let reads = topics.iter().map(|(name, keys)| TopicReader::new(self, name, keys).shard()).collect();
         let mut shards = try_all(reads, TOPICS_IN_FLIGHT).await?;
         self.add_consumers(&mut shards).await?;
+        self.add_throttled_groups(&mut shards).await?;
         Ok(shards)
     }
 

@@ -33,6 +33,8 @@ pub(super) struct Shard {
     pub(super) attended: BTreeMap<String, u64>,
     /// The groups with a connected consumer that has finished starting.
     pub(super) established: BTreeSet<String>,
+    /// The groups that have reached a limit for all tenants.
+    pub(super) throttled: BTreeSet<String>,
 }
 
 /// The members of a sorted set whose scores are due times.
@@ -59,6 +61,7 @@ impl Shard {
             overdue_ms: 0,
             attended: BTreeMap::new(),
             established: BTreeSet::new(),
+            throttled: BTreeSet::new(),
         }
     }
 
@@ -108,6 +111,9 @@ impl PartitionGroupSnapshot {
             oldest_ms: None,
             owner: None,
             undelivered_ms: 0,
+            waiting: 0,
+            throttled: 0,
+            tenants: Vec::new(),
         }
     }
 

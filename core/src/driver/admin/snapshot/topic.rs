@@ -18,12 +18,13 @@ use crate::key::{self, Key};
 use crate::name::is_name;
 use crate::op::OpError;
 use crate::reply::{ErrorClass, Reply, StreamId, Writer};
+use crate::script::WAITING;
 use crate::topic::MAX_PARTITIONS;
 use crate::topic::retention::VersionedRetention;
 use crate::topic::stored::is_ahead;
 
 /// Partitions or groups of one topic that are read at a time.
-const IN_FLIGHT: usize = 16;
+pub(super) const IN_FLIGHT: usize = 16;
 
 #[derive(Clone, Copy)]
 pub(super) struct TopicReader<'a> {
@@ -176,6 +177,7 @@ impl<'a> TopicReader<'a> {
             }
             partitions.push(PartitionSnapshot { partition: *partition, length: stream.length, groups });
         }
+        self.reader.add_tenants(self.topic, &mut partitions).await?;
         Ok(partitions)
     }
 
@@ -240,6 +242,18 @@ impl<'a> TopicReader<'a> {
             let pending = unless_missing(self.broker.oldest_pending(&stream.key, &group.name).await)?.flatten();
             oldest.push(pending.map(|pending| (pending, pending)));
         }
+        let has_consumers = group.consumers > 0 && (group.pending > 0 || !self.counts_only);
+        let mut consumers =
+            if has_consumers { self.broker.consumers(&stream.key, &group.name).await? } else { Vec::new() };
+        // The entries in tenant queues are pending, but no consumer has received them.
+        let waiting = consumers.extract_if(.., |(name, ..)| name == WAITING).next().map_or(0, |(_, count, _)| count);
+        let mut pending = group.pending;
+        if waiting > 0 {
+            pending = consumers.iter().map(|(_, count, _)| *count).fold(0, u64::saturating_add);
+            let first = words(["XPENDING", stream.key.as_str(), &group.name, "-", "+", "1", WAITING]);
+            let ids = unless_missing(self.broker.read(first, parse::pending).await)?;
+            oldest.push(ids.and_then(|ids| Some((*ids.first()?, StreamId::MAX))));
+        }
         for (first, last) in oldest.into_iter().flatten() {
             let age_ms = self.age_ms(&stream.key, first, last, writer).await?;
             reading.figures.oldest_ms = reading.figures.oldest_ms.max(Some(age_ms));
@@ -250,17 +264,17 @@ impl<'a> TopicReader<'a> {
                 reading.figures.undelivered_ms = reading.figures.undelivered_ms.max(waited_ms);
             }
         }
-        if group.consumers > 0 && !self.counts_only {
-            for (name, pending, idle_ms) in self.broker.consumers(&stream.key, &group.name).await? {
-                let connected = is_other_worker(self.topic, &name, idle_ms).into();
-                reading.consumers.push(ConsumerStatus { name, connected, pending, idle_ms: Some(idle_ms) });
-            }
+        for (name, pending, idle_ms) in consumers {
+            let connected = is_other_worker(self.topic, &name, idle_ms).into();
+            reading.consumers.push(ConsumerStatus { name, connected, pending, idle_ms: Some(idle_ms) });
         }
         let figures = &mut reading.figures;
-        figures.lag = figures.lag.saturating_add(entries);
+        figures.waiting = figures.waiting.saturating_add(waiting);
+        figures.lag = figures.lag.saturating_add(entries).saturating_add(waiting);
         figures.lag_is_lower_bound |= capped;
-        figures.pending = figures.pending.saturating_add(group.pending);
-        reading.position = reading.position.wrapping_add(group.last.ms.rotate_left(20) ^ group.last.seq);
+        figures.pending = figures.pending.saturating_add(pending);
+        reading.position =
+            reading.position.wrapping_add(group.last.ms.rotate_left(20) ^ group.last.seq).wrapping_add(waiting);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 // The JSON of the API, and the interface of a view. Only the type checker reads this file.
 
 export type Level = 'ok' | 'info' | 'warn' | 'error';
-export type Flow = 'idle' | 'flowing' | 'waiting' | 'no_groups' | 'paused' | 'behind' | 'failing' | 'stalled' | 'no_consumers' | 'stranded';
+export type Flow = 'idle' | 'flowing' | 'waiting' | 'no_groups' | 'throttled' | 'paused' | 'behind' | 'failing' | 'stalled' | 'no_consumers' | 'stranded';
 export type Kind = 'topic' | 'channel' | 'queue';
 
 export interface Status {
@@ -91,10 +91,18 @@ export interface Group {
   pending: number;
   retrying: number;
   backlog: number;
+  throttled: number;
   oldest_ms: number | null;
   consume_rate: number | null;
   consumers_running: number;
   consumers_total: number;
+}
+
+export interface Tenant {
+  name: string;
+  waiting: number;
+  is_throttled: boolean;
+  oldest_ms: number | null;
 }
 
 export interface Consumer {
@@ -222,7 +230,7 @@ export interface TopicList extends Paged {
 
 export interface TopicPage extends Topic {
   retention: string | null;
-  groups: (Group & { consumers: Consumer[] })[];
+  groups: (Group & { consumers: Consumer[]; tenants: Tenant[] })[];
   partitions_group: string | null;
   partitions: Partition[];
   partitions_total: number;

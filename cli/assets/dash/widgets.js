@@ -23,6 +23,7 @@ const FLOWS = {
   waiting: 'Waiting',
   no_groups: 'No groups',
   paused: 'Paused',
+  throttled: 'Throttled',
   behind: 'Behind',
   failing: 'Failing',
   stalled: 'Stalled',

@@ -1,4 +1,4 @@
-//! Flags of the job controls: the limits and priorities of `consume`, and the commands `job` and `recur`.
+//! Flags of the job controls: the priorities of `consume`, and the commands `job` and `recur`.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -9,41 +9,7 @@ use flota_core::topic::MessageId;
 use super::examples;
 use super::fleet::FleetArgs;
 use super::metrics::MetricsArgs;
-use super::values::{count, header, name, positive_seconds, rate, seconds, topic};
-
-/// The limit that `consume` shares with other workers.
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Shared limit")]
-#[command(group(ArgGroup::new("limit_numbers").multiple(true).requires("limit")))]
-pub(crate) struct LimitArgs {
-    /// Share a limit with all workers that use NAME, whatever their topic and group [default: no limit]
-    #[arg(long, value_name = "NAME", value_parser = name, requires = "limit_numbers")]
-    pub(crate) limit: Option<String>,
-    /// Start at most N messages per second in all those workers together, such as 10 or 0.5 [default: no limit]
-    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = rate, group = "limit_numbers")]
-    pub(crate) limit_rate: Option<f64>,
-    /// Handle at most N messages at once in all those workers together [default: no limit]
-    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = count::<u32>(1..), group = "limit_numbers")]
-    pub(crate) limit_concurrency: Option<u32>,
-    /// Apply --limit-rate to each message key or header value; a message over its rate is postponed, and others go on
-    /// [default: one rate for all messages]
-    #[arg(long, value_name = "key|header:NAME", value_parser = per, requires = "limit_rate")]
-    pub(crate) limit_per: Option<Per>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum Per {
-    Key,
-    Header(String),
-}
-
-fn per(text: &str) -> Result<Per, String> {
-    match text.split_once(':').map(|(kind, name)| (kind.trim(), name.trim())) {
-        None if text.trim().eq_ignore_ascii_case("key") => Ok(Per::Key),
-        Some((kind, name)) if kind.eq_ignore_ascii_case("header") && !name.is_empty() => Ok(Per::Header(name.into())),
-        _ => Err("expected `key` or `header:NAME`, such as header:tenant".to_string()),
-    }
-}
+use super::values::{count, header, name, positive_seconds, seconds, topic};
 
 /// The further topics of `consume`, which share its handlers.
 #[derive(Debug, Args)]

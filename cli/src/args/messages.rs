@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, ValueEnum};
 
-use super::controls::{LimitArgs, PriorityArgs};
+use super::controls::PriorityArgs;
 use super::examples;
 use super::fleet::FleetArgs;
+use super::limits::LimitArgs;
 use super::lines::LineArgs;
 use super::metrics::MetricsArgs;
 use super::source::SourceArgs;

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use anstyle::AnsiColor;
-use flota_core::driver::{ConsumerStatus, Error, GroupChange, GroupSnapshot, GroupState, Position};
+use flota_core::driver::{ConsumerStatus, Error, GroupChange, GroupSnapshot, GroupState, Position, TenantSnapshot};
 use flota_core::reply::StreamId;
 use flota_core::script::FREE;
 use serde::Serialize;
@@ -82,6 +82,13 @@ async fn show(marked: &mut PartialAdmin, topic: &str, json: bool) -> Result<(), 
     if groups.iter().flat_map(listed_consumers).any(|consumer| consumer.name == FREE) {
         text.push_str(&format!("\n{RELEASED}: returned unprocessed by a consumer and waiting for redelivery\n"));
     }
+    if groups.iter().any(|group| !group.tenants.is_empty()) {
+        text = format!("{text}\n{}", tenants_of(&groups).render(style));
+    }
+    for group in groups.iter().filter(|group| group.throttled > 0) {
+        let (name, messages) = (output::one_line(&group.name), output::count(group.throttled, "message"));
+        text.push_str(&format!("\ngroup {name} has {messages} waiting for a limit\n"));
+    }
     if let Some(paused) = groups.iter().find(|group| group.state == GroupState::Paused) {
         let resume = suggest::command("groups resume", &[topic, &paused.name]);
         text.push_str(&format!("\nto resume a paused group, run {resume}\n"));
@@ -147,6 +154,24 @@ fn consumers_of(groups: &[GroupSnapshot]) -> Table {
     table
 }
 
+fn tenants_of(groups: &[GroupSnapshot]) -> Table {
+    let mut table = Table::new(&["LARGEST TENANTS", "GROUP", "STATE", "WAITING", "OLDEST"]);
+    for (group, tenant) in groups.iter().flat_map(|group| group.tenants.iter().map(move |tenant| (group, tenant))) {
+        table.row(vec![
+            Cell::text(if tenant.name.is_empty() { "(none)" } else { &tenant.name }),
+            Cell::text(&group.name),
+            if tenant.is_throttled {
+                Cell::text("throttled").painted(AnsiColor::Yellow)
+            } else {
+                Cell::text("waiting")
+            },
+            Cell::number(tenant.waiting),
+            Cell::number(age(tenant.oldest_ms)),
+        ]);
+    }
+    table
+}
+
 fn state(state: GroupState) -> &'static str {
     match state {
         GroupState::Live => "live",
@@ -183,6 +208,24 @@ struct Group<'a> {
     backlog: u64,
     oldest_ms: Option<u64>,
     consumers: Vec<Consumer<'a>>,
+    throttled: u64,
+    tenants: Vec<Tenant<'a>>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Tenant<'a> {
+    name: &'a str,
+    waiting: u64,
+    is_throttled: bool,
+    oldest_ms: Option<u64>,
+}
+
+pub(crate) fn tenants(group: &GroupSnapshot) -> Vec<Tenant<'_>> {
+    let tenants = group.tenants.iter().map(|tenant| {
+        let &TenantSnapshot { waiting, is_throttled, oldest_ms, .. } = tenant;
+        Tenant { name: &tenant.name, waiting, is_throttled, oldest_ms }
+    });
+    tenants.collect()
 }
 
 #[derive(Serialize)]
@@ -217,6 +260,8 @@ impl<'a> Group<'a> {
             backlog,
             oldest_ms,
             consumers,
+            throttled: status.throttled,
+            tenants: tenants(status),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The job controls of the command: limits, priorities, `job`, `recur` and `--debounce`.
 
+mod tenants;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -55,6 +57,11 @@ fn bad_settings_are_usage_errors() {
         ("consume t -g g --limit api --limit-concurrency -1", "at least 1"),
         ("consume t -g g --limit api --limit-concurrency 1 --limit-per key", "--limit-rate"),
         ("consume t -g g --limit api --limit-rate 1 --limit-per tenant", "header:NAME"),
+        ("consume t -g g --limit api --limit-concurrency-each 1", "--limit-per"),
+        ("consume t -g g --limit-rate 1 --limit a --limit b --limit-rate 2", "must follow its --limit"),
+        ("consume t -g g --limit a --limit b --limit-rate 2", "invalid limit a"),
+        ("consume t -g g --fair tenant", "header:NAME"),
+        ("consume t -g g --fair key --order partition", "--order key"),
         ("consume t -g g --weight 2", "--also"),
         ("consume t -g g --also bulk", "TOPIC=WEIGHT"),
         ("consume t -g g --also t=2", "named twice"),

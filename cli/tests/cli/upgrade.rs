@@ -54,19 +54,39 @@ fn a_release_handles_the_messages_that_job_controls_leave() {
     for_each_release(|released| {
         let server = Redis::start();
         let [old, new] = [released, CURRENT].map(|program| Cli::new(program, &server.address(), None));
-        for body in ["started", "snoozed"] {
+        for body in ["started", "throttled"] {
             new.run("send t --key k", &[body]);
         }
-        let limited = new.start("consume t -g g --track 1h --limit key --limit-rate 0.1 --limit-per key", &[]);
-        let state = || (server.count(&["EXISTS", "streaming:mq:retry:t:g"]), server.pending("t", "g"));
-        eventually(state, |state| *state == (1, 0));
+        let limited = new.start("consume t -g g --track 1h --limit key --limit-rate 0.001 --limit-per key", &[]);
+        eventually(|| new.run("groups t", &[]), |all| all.iter().any(|of| of["throttled"] == 1 && of["pending"] == 0));
         drop(limited);
         for body in ["replaced", "debounced"] {
             new.run("send t --key d --debounce 10s", &[body]);
         }
-        let messages = old.run("consume t -g g --max 2", &[]);
+        let messages = old.run("consume t -g g --claim-after 1 --max 2", &[]);
         let seen: BTreeSet<String> = messages.iter().map(|of| format!("{} {}", of["body"], of["attempt"])).collect();
-        assert_eq!(seen, [r#""debounced" 1"#.to_string(), r#""snoozed" 1"#.to_string()].into());
+        assert_eq!(seen, [r#""debounced" 1"#.to_string(), r#""throttled" 1"#.to_string()].into());
+    });
+}
+
+#[test]
+fn the_jobs_that_a_release_has_snoozed_for_their_tenant_still_run() {
+    for_each_release(|released| {
+        if !Command::new(released).args(["job", "--help"]).output().unwrap().status.success() {
+            return;
+        }
+        let server = Redis::start();
+        let [old, new] = [released, CURRENT].map(|program| Cli::new(program, &server.address(), None));
+        for body in ["started", "snoozed"] {
+            old.run("send t --key k", &[body]);
+        }
+        let consume = "consume t -g g --limit key --limit-rate 0.1 --limit-per key";
+        let limited = old.start(consume, &[]);
+        let state = || (server.count(&["EXISTS", "streaming:mq:retry:t:g"]), server.pending("t", "g"));
+        eventually(state, |state| *state == (1, 0));
+        drop(limited);
+        let messages = new.run(&format!("{consume} --max 1"), &[]);
+        assert_eq!((&messages[0]["body"], &messages[0]["attempt"]), (&json!("snoozed"), &json!(1)));
     });
 }
 

@@ -1,4 +1,4 @@
-// One topic: its charts, groups, consumers and partition owners.
+// One topic: its charts, groups, tenants, consumers and partition owners.
 
 import { withQuery } from '../api.js';
 import { change } from '../changes.js';
@@ -9,7 +9,7 @@ import { problemList } from '../problems.js';
 import { href } from '../route.js';
 import { badge, card, choice, empty, figure, flowBadge, heading, notice, table, tiles } from '../widgets.js';
 
-/** @import { Consumer, Group, Partition, Status, TopicPage, View } from '../types.js' */
+/** @import { Consumer, Group, Partition, Status, Tenant, TopicPage, View } from '../types.js' */
 /** @import { Column } from '../widgets.js' */
 
 /** @type {View<TopicPage>} */
@@ -30,6 +30,7 @@ export const topic = {
       problems && card('Needs attention', null, problems),
       trafficCharts(data.history),
       data.kind !== 'channel' && groups(data, status),
+      tenants(data),
       data.kind === 'topic' && data.groups.length > 0 && consumers(data),
       partitions(data),
     ];
@@ -74,6 +75,21 @@ function pauseButton({ topic, name, flow }) {
   const resume = () => change('api/groups/resume', body, null, () => `Resumed ${name}.`);
   const label = flow === 'paused' ? 'Resume' : 'Pause';
   return h('button.small', { 'aria-label': `${label} ${name}`, onclick: flow === 'paused' ? resume : pause }, label);
+}
+
+/** @param {TopicPage} data */
+function tenants(data) {
+  const rows = data.groups.flatMap((group) => group.tenants.map((tenant) => ({ ...tenant, group: group.name })));
+  /** @type {Column<Tenant & { group: string }>[]} */
+  const columns = [
+    { label: 'Tenant', style: 'name.wide', cell: ({ name }) => (name ? h('span.mono', null, name) : h('span.muted', null, 'No tenant')) },
+    { label: 'Group', style: 'name', cell: (tenant) => tenant.group },
+    { label: 'State', cell: (tenant) => (tenant.is_throttled ? badge('warn', 'Throttled') : badge('info', 'Waiting')) },
+    { label: 'Waiting', style: 'num', cell: (tenant) => figure(tenant.waiting) },
+    { label: 'Oldest', style: 'num', cell: (tenant) => duration(tenant.oldest_ms) },
+  ];
+  return rows.length > 0
+    && card('Largest tenants', null, table('Largest tenants', columns, rows, (tenant) => ({ key: `${tenant.group} ${tenant.name}` })));
 }
 
 /** @param {TopicPage} data */

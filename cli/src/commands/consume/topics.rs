@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use flota_core::key::adopted_stream;
 use flota_core::op::{Order, Retry, Start};
-use flota_tokio::{Group, InvalidSetting, Job, Limit, Pool, Subscription, Topic};
+use flota_tokio::{Group, InvalidSetting, Job, Pool, Subscription, Topic};
 use futures_util::Stream;
 use futures_util::future::{join_all, select_all};
 
-use crate::args::{ConsumeArgs, From, LimitArgs, OrderBy, Per};
+use crate::args::{ConsumeArgs, From, OrderBy, Per};
 use crate::error::Failure;
 use crate::fleet::Fleet;
 use crate::print_loop::{PREFETCH, max_within};
@@ -35,10 +35,8 @@ impl Topics {
             if topics[..at].iter().any(|(earlier, _)| earlier == topic) {
                 return Err(Failure::usage(format!("topic {topic} is named twice; give each topic one weight")));
             }
-            let mut group = group(open(fleet, topic, args).await?.group(&args.group), args)?;
-            if let Some(limit) = limit(&args.limit) {
-                group = group.limit(limit).map_err(invalid)?;
-            }
+            let group = group(open(fleet, topic, args).await?.group(&args.group), args)?;
+            let group = args.limit.limits.iter().cloned().try_fold(group, Group::limit).map_err(invalid)?;
             groups.push((topic, if topics.len() > 1 { group.pool(&pool, *weight).map_err(invalid)? } else { group }));
         }
         let mut subscriptions = Vec::new();
@@ -113,6 +111,14 @@ fn group(group: Group, args: &ConsumeArgs) -> Result<Group, Failure> {
         Some(OrderBy::Partition) => group.order(Order::Partition),
         None => group,
     };
+    let group = match &args.limit.fair {
+        Some(_) if matches!(args.order, Some(OrderBy::Partition)) => {
+            return Err(Failure::usage("--fair cannot change the order of --order partition; use --order key"));
+        }
+        Some(Per::Key) => group.fair_by_key(),
+        Some(Per::Header(name)) => group.fair_by_header(name).map_err(|why| Failure::usage(why.to_string()))?,
+        None => group,
+    };
     let group = args.dedupe.map_or(group.clone(), |window| group.dedupe(window));
     let group = args.track.map_or(group.clone(), |keep| group.track(keep));
     match args.rate {
@@ -127,15 +133,4 @@ fn in_flight(args: &ConsumeArgs) -> Option<u32> {
         Some(limit) => Some(max_within(args.max, limit).unwrap_or(limit)),
         None => max_within(args.max, if args.has_handler() { args.concurrency } else { PREFETCH }),
     }
-}
-
-fn limit(args: &LimitArgs) -> Option<Limit> {
-    let limit = Limit::new(args.limit.as_deref()?);
-    let limit = args.limit_rate.into_iter().fold(limit, Limit::rate);
-    let limit = args.limit_concurrency.into_iter().fold(limit, Limit::concurrency);
-    Some(match &args.limit_per {
-        Some(Per::Key) => limit.per_key(),
-        Some(Per::Header(name)) => limit.per_header(name),
-        None => limit,
-    })
 }

@@ -60,6 +60,7 @@ const GROUP_GAUGES: &[Gauge<GroupSnapshot>] = &[
     ("flota_group_backlog", "Lag, pending messages, due retries and overdue scheduled messages.", |it| {
         count(it.backlog)
     }),
+    ("flota_group_throttled", "The part of the lag that waits for a limit.", |it| count(it.throttled)),
     ("flota_group_oldest_age_seconds", "Age of the oldest pending or undelivered message; 0 if there is none.", |it| {
         has_details(it).then(|| it.oldest_ms.unwrap_or(0) as f64 / 1e3)
     }),

@@ -15,6 +15,7 @@ use super::refusal::{Refusal, Reply};
 use super::verdict::{Flow, State as FlowState};
 use super::views::{SPARKLINE, counts, findings, with_status};
 use super::{App, text};
+use crate::commands::groups::tenants;
 
 const PAGE: usize = 50;
 const MOST_GROUPS: usize = 100;
@@ -149,6 +150,7 @@ pub(super) async fn one(State(app): State<Arc<App>>, query: Result<Query<TopicQu
     let with_consumers = |group: &GroupSnapshot| {
         let mut row = group_row(topic, group, &history);
         row["consumers"] = group.consumers.iter().take(MOST_CONSUMERS).map(consumer_row).collect();
+        row["tenants"] = json!(tenants(group));
         row
     };
     let mut view = row(topic, &history, POINTS);
@@ -176,6 +178,7 @@ pub(super) fn group_row(topic: &TopicSnapshot, group: &GroupSnapshot, history: &
         "pending": group.pending,
         "retrying": group.retrying,
         "backlog": group.backlog,
+        "throttled": group.throttled,
         "oldest_ms": group.oldest_ms,
         "consume_rate": history.consume_rate(topic, group),
         "consumers_running": group.consumers.iter().filter(|consumer| consumer.is_active()).count(),

@@ -22,6 +22,7 @@ pub(super) enum Flow {
     Waiting,
     /// The topic stores messages, but has no group to read them.
     NoGroups,
+    Throttled,
     Paused,
     Behind,
     Failing,
@@ -51,6 +52,7 @@ impl States {
                 "group_stalled" => Flow::Stalled,
                 "retries_failing" => Flow::Failing,
                 "group_behind" | "old_pending" => Flow::Behind,
+                "group_throttled" => Flow::Throttled,
                 "group_paused" => Flow::Paused,
                 _ => continue,
             };
@@ -202,6 +204,7 @@ fn problems(reading: &Reading, history: &History) -> Vec<String> {
         (queues(Flow::Stalled), "group", " stalled"),
         (queues(Flow::Failing), "group", " failing"),
         (queues(Flow::Behind), "group", " behind"),
+        (queues(Flow::Throttled), "group", " throttled"),
         (queues(Flow::Paused), "group", " paused"),
         (if serious(reading, "dead_letters") > 0 { dead } else { 0 }, "dead letter", ""),
         (findings(Level::Error), "error", " found"),

@@ -41,6 +41,7 @@ const CHECKS: [(&str, &[&str]); 16] = [
             "group_paused",
             "group_stalled",
             "group_behind",
+            "group_throttled",
             "retries_failing",
             "old_pending",
             "scheduled_overdue",

@@ -66,7 +66,7 @@ groups:
         # A broken worker causes these findings in turn, which must not restart the delay.
         expr: >-
           max without (code)
-          (flota_doctor_findings{level!="info", code=~"group_behind|group_stalled|retries_failing|old_pending"})
+          (flota_doctor_findings{level!="info", code=~"group_behind|group_throttled|group_stalled|retries_failing|old_pending"})
         for: 5m
         labels: *by-level
         annotations:
@@ -98,7 +98,7 @@ groups:
         expr: >-
           flota_doctor_findings{level="error",
           code!~"no_broker|broker_unavailable|broker_vanished|memory_nearly_full|memory_full|connections_nearly_full",
-          code!~"group_behind|group_stalled|retries_failing|old_pending|group_paused",
+          code!~"group_behind|group_throttled|group_stalled|retries_failing|old_pending|group_paused",
           code!~"no_consumers|abandoned_group|scheduled_overdue|dead_letters"}
         for: 5m
         labels: {severity: critical}
@@ -109,7 +109,7 @@ groups:
         expr: >-
           flota_doctor_findings{level="warn",
           code!~"no_broker|broker_unavailable|broker_vanished|memory_nearly_full|memory_full|connections_nearly_full",
-          code!~"group_behind|group_stalled|retries_failing|old_pending|group_paused",
+          code!~"group_behind|group_throttled|group_stalled|retries_failing|old_pending|group_paused",
           code!~"no_consumers|abandoned_group|scheduled_overdue|dead_letters"}
         for: 5m
         labels: {severity: warning}

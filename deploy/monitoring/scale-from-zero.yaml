@@ -23,9 +23,11 @@ spec:
         threshold: "100"
         # A missing value is an error, which leaves the number of workers unchanged.
         ignoreNullValues: "false"
-        # Line 1 is the group's backlog, unless it is paused. Line 2 applies until the first worker has created the group.
-        # Line 3 gives 0 for a topic that does not exist, but only if all brokers were read.
+        # The first term is the group's backlog, unless it is paused. Messages that wait for a limit count as one, which keeps
+        # a worker running. The second applies until the first worker has created the group. The third gives 0 for a topic
+        # that does not exist, but only if all brokers were read.
         query: >-
-          max(flota_group_backlog{topic="orders", group="billing"} * (1 - flota_group_paused))
+          max((flota_group_backlog{topic="orders", group="billing"} - clamp_min(flota_group_throttled - 1, 0))
+          * (1 - flota_group_paused))
           or max(flota_topic_length{topic="orders"} + flota_topic_overdue)
           or max(flota_snapshot_partial == 0)

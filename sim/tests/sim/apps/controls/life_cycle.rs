@@ -1,5 +1,6 @@
 //! Random sends, cancellations, replays, snoozes and restarts under chaos, against a [model](model) of the life cycle.
 
+mod admission;
 mod model;
 
 use std::collections::BTreeMap;
@@ -102,7 +103,14 @@ async fn worker(seed: u64, client: Client, env: Env, models: Models) -> HandlerR
         Ok(job.set_result(label)?)
     };
     let group = client.topic("t").group("g").track(HOUR).concurrency(2).max_deliveries(50);
-    let group = if seed.is_multiple_of(3) { group.limit(Limit::new("api").rate(0.5).per_key())? } else { group };
+    let group = match seed % 9 {
+        0 | 3 => group.limit(Limit::new("api").rate(0.5).per_key())?,
+        6 => group.limit(Limit::new("db").concurrency_each(1).per_key())?,
+        1 => group.fair_by_key(),
+        // A deploy that turns fairness on or off.
+        2 if env.random().is_multiple_of(2) => group.fair_by_key(),
+        _ => group,
+    };
     tokio::select! { biased;
         () = note_time => unreachable!(),
         result = Worker::new().with(group.run(&handle)).run_until(env.stopping()) => Ok(result?),

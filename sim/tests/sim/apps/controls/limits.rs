@@ -93,8 +93,9 @@ fn limits_that_are_not_shared_are_found() {
     assert_found(|seed| limited(seed, true), "a limit was exceeded");
 }
 
-/// The fleet changes while the holder of the only permit is paused, and so cannot tell a new record broker.
-fn held_permit(seed: u64) -> Apps {
+/// The fleet changes while the holder of the only permit is paused, and so cannot tell a new record broker. It
+/// `grows` by five brokers at once, or else makes the change of the seed.
+fn held_permit(seed: u64, grows: bool) -> Apps {
     let meter = Shared::<Meter>::new();
     let seen = meter.clone();
     let worker = async move |client: Client, env: Env| -> HandlerResult {
@@ -103,11 +104,15 @@ fn held_permit(seed: u64) -> Apps {
             client.topic("t").group("g").in_flight(1).limit(Limit::new(&format!("db-{seed}")).concurrency(1))?;
         Ok(group.run(|job| work(job, env.clone(), meter.clone(), 20 * SECOND)).await?)
     };
-    fleet(seed).service("worker", 2, worker).test(async move |client, env| {
+    fleet(seed).spare_brokers(5).service("worker", 2, worker).test(async move |client, env| {
         fill(&client, "t", numbered(6)).await?;
         sleep(5 * SECOND).await;
         env.pause("worker", 0, 9 * SECOND);
-        Change::make(seed, &env).await;
+        if grows {
+            (3..8).for_each(|broker| env.start_broker(broker));
+        } else {
+            Change::make(seed, &env).await;
+        }
         sleep(10 * SECOND).await;
         assert_eq!(seen.with(|of| of.peak), 1, "a limit was exceeded");
         Ok(())
@@ -116,9 +121,18 @@ fn held_permit(seed: u64) -> Apps {
 
 #[test]
 fn a_permit_holds_through_a_change_that_its_holder_misses() {
+    let held_permit = |seed| held_permit(seed, false);
     check(seeds(), held_permit).unwrap();
     #[cfg(feature = "mutants")]
     super::assert_caught(flota_core::mutant::Mutant::OneRecordBroker, held_permit, "a limit was exceeded");
+}
+
+#[test]
+fn a_permit_holds_while_many_brokers_join() {
+    let held_permit = |seed| held_permit(seed, true);
+    check(seeds(), held_permit).unwrap();
+    #[cfg(feature = "mutants")]
+    super::assert_caught(flota_core::mutant::Mutant::OtherViewsIgnored, held_permit, "a limit was exceeded");
 }
 
 /// Runs `workers` consumers whose handlers each take `takes`, beside `test`.
@@ -281,6 +295,45 @@ fn a_rate_per_key_keeps_the_order_of_an_ordered_group() {
         assert_tenants_are_separate(client, env, meter.clone()).await?;
         let large = |(_, body, _): &(u64, String, u32)| body.strip_prefix("large ")?.parse::<u32>().ok();
         assert!(meter.with(|of| of.starts.iter().filter_map(large).eq(0..100)));
+        Ok(())
+    });
+}
+
+#[test]
+fn keys_get_equal_shares_whatever_their_brokers() {
+    simulate(
+        (1, SECOND / 10),
+        |group| Ok(group.concurrency(1).fair_by_key()),
+        async |client, _, meter| {
+            sleep(2 * SECOND).await;
+            let messages =
+                (0..280).map(|number| Message::new((number / 40).to_string()).key((number / 40).to_string()));
+            fill(&client, "t", messages).await?;
+            sleep(10 * SECOND).await;
+            let share = |key: u32| {
+                meter.with(|of| of.starts.iter().rev().take(70).filter(|of| of.1 == key.to_string()).count())
+            };
+            let shares: Vec<usize> = (0..7).map(share).collect();
+            assert!(shares.iter().all(|share| (9..=11).contains(share)), "{shares:?}");
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn the_partitions_of_an_ordered_group_take_turns_at_the_permit_of_a_tenant() {
+    let configure =
+        |group: Group| Ok(group.order(Order::Key).limit(Limit::new("db").concurrency_each(1).per_header("x"))?);
+    simulate((2, SECOND / 5), configure, async |client, _, meter| {
+        sleep(2 * SECOND).await;
+        fill(
+            &client,
+            "t",
+            (0..1_200).map(|number| (number / 200).to_string()).map(|key| Message::new(key.clone()).key(key)),
+        )
+        .await?;
+        sleep(30 * SECOND).await;
+        meter.with(|of| assert!(of.bodies() > 1 && of.peak == 1, "{:?}", of.starts));
         Ok(())
     });
 }

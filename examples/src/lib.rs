@@ -28,6 +28,7 @@ mod pages {
         Health: "../../docs/health.md",
         JobStatus: "../../docs/job-status.md",
         Limits: "../../docs/limits.md",
+        Tenants: "../../docs/tenants.md",
         ListQueues: "../../docs/list-queues.md",
         Monitoring: "../../docs/monitoring.md",
         Operations: "../../docs/operations.md",

@@ -46,6 +46,13 @@ impl Batch {
     fn write(mut self, io: &mut Io<'_>) -> Option<Self> {
         let first = self.records.first().filter(|_| self.copy.is_none_or(|(_, until)| io.now.mono < until))?;
         if let Some(own) = io.brokers.with_store_of(io.engine, first.broker) {
+            // If a failover undoes a success, deduplication skips the job instead of recording it again.
+            if let Some(second) = first.source.spec.dedupe.and_then(|_| io.brokers.next_to(own)) {
+                let done: Vec<Record> = self.records.iter().filter(|record| record.state == "done").cloned().collect();
+                tracking::write_call(&done, io)
+                    .into_iter()
+                    .for_each(|call| io.send(second, call, Tag::Records(Vec::new())));
+            }
             io.send(own, tracking::write_call(&self.records, io)?, Tag::Records(self.records));
             return None;
         }

@@ -48,6 +48,7 @@ pub(in crate::driver) const MAX_TEXT: usize = 64 << 10;
 pub(super) const BATCH: usize = 256;
 
 /// One write of a job's record.
+#[derive(Clone)]
 pub(super) struct Record {
     pub(super) source: Arc<Source>,
     pub(super) broker: BrokerId,

@@ -72,7 +72,7 @@ impl Group {
     /// The consumer writes a record to the message's broker before the handler starts, every second while it runs, and before
     /// the settlement. A record is as durable as a plain message, and a drain moves it. A full broker drops records with the
     /// warning `job_not_recorded`, once they exceed `maxmemory` by the larger of 4 MiB and 5%. Entries of other programs are
-    /// tracked only if their field `id` is a UUID.
+    /// tracked only if their field `id` is a UUID. With [`dedupe`](Self::dedupe), a second broker records a success too.
     ///
     /// The consumer asks two brokers for cancellations. So a new one that has discovered only one waits up to 1.2 s for another.
     ///

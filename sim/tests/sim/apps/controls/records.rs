@@ -56,6 +56,26 @@ fn a_stopping_worker_records_what_it_releases_or_settles_after_an_outage() {
 }
 
 #[test]
+fn a_success_that_deduplication_remembers_survives_a_failover() {
+    let worker = async |client: Client, _: Env| {
+        let group = client.topic("t").group("g").track(HOUR).dedupe(HOUR).concurrency(1);
+        group.run(async |_: Job| sleep(SECOND / 10).await).await
+    };
+    let apps = Apps::new(1).brokers(2).replicas().service("worker", 1, worker).test(async |client, env| {
+        sleep(2 * SECOND).await;
+        let ids = fill(&client, "t", super::numbered(60)).await?;
+        sleep(SECOND).await;
+        env.fail_over(0);
+        env.settle().await;
+        for id in ids {
+            assert_eq!(client.topic("t").group("g").status(id).await?.state, Done);
+        }
+        Ok(())
+    });
+    apps.run().unwrap();
+}
+
+#[test]
 fn a_record_follows_its_settlement_to_a_restarted_broker_or_a_new_primary() {
     let faults: [fn(&Env); 2] = [|env| env.crash_broker(0, 8 * SECOND), |env| env.fail_over(0)];
     // Store ids differ between seeds, and with them the order of the brokers.

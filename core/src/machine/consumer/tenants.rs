@@ -1,9 +1,9 @@
 //! Tenant queues: how a subscription with fairness or a limit per tenant gets its entries, instead of with `XREADGROUP`.
 //!
-//! A script reads ahead, leaves the entries pending under `@waiting`, and sorts their ids into one queue per tenant.
-//! A [take](take) claims entries from the tenants in turn. The driver *puts back* a message whose tenant is over
-//! a limit, and that tenant then *waits* on the broker for all consumers. Claimed entries are put back too, so every
-//! delivery comes from a take, and each queue stays in stream order.
+//! A script reads ahead, leaves the entries pending under `@waiting`, and sorts their ids into one queue per tenant. A
+//! [take](take) claims entries from the tenants in turn. The driver *puts back* a message whose tenant is over a limit, and
+//! that tenant then *waits* on the broker for all consumers. Claimed entries are put back too, so every delivery comes from a
+//! take, and each queue stays in stream order.
 //!
 //! The queues are only an index. A consumer without them claims from `@waiting`, and so does a drain.
 
@@ -22,7 +22,7 @@ use super::{Consumer, Consumers, Deliveries};
 use crate::effect::Cx;
 use crate::id::{BrokerId, DeliveryId, SubId};
 use crate::mutant::Mutant;
-use crate::op::{Order, Verdict};
+use crate::op::Order;
 use crate::output::Delivery;
 
 /// With ordering queues, a take gives one tenant at most this fraction of `in_flight`.
@@ -119,7 +119,8 @@ impl Consumer {
     fn put_back(&mut self, id: DeliveryId, wait: Duration, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(held) = deliveries.remove(id) else { return };
         self.queues.forget(id);
-        self.note_verdict(id, &Verdict::Release { started: false });
+        // After a drain has moved the message, its own lock would postpone it.
+        self.dedupe.iter_mut().for_each(|dedupe| dedupe.unlock(id));
         self.credit.on_settled();
         self.prefetch.on_put_back(held.bytes, cx.now.mono);
         self.suspects = self.suspects.saturating_sub(held.suspect.into());

@@ -246,10 +246,13 @@ impl<'a> TopicReader<'a> {
         let mut consumers =
             if has_consumers { self.broker.consumers(&stream.key, &group.name).await? } else { Vec::new() };
         // The entries in tenant queues are pending, but no consumer has received them.
-        let waiting = consumers.extract_if(.., |(name, ..)| name == WAITING).next().map_or(0, |(_, count, _)| count);
+        let mut waiting =
+            consumers.extract_if(.., |(name, ..)| name == WAITING).next().map_or(0, |(_, count, _)| count);
         let mut pending = group.pending;
         if waiting > 0 {
             pending = consumers.iter().map(|(_, count, _)| *count).fold(0, u64::saturating_add);
+            // Those that were sorted since the group was read are in `entries`.
+            waiting = waiting.min(group.pending.saturating_sub(pending));
             let first = words(["XPENDING", stream.key.as_str(), &group.name, "-", "+", "1", WAITING]);
             let ids = unless_missing(self.broker.read(first, parse::pending).await)?;
             oldest.push(ids.and_then(|ids| Some((*ids.first()?, StreamId::MAX))));

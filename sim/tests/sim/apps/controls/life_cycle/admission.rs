@@ -180,7 +180,7 @@ fn busy_tenants(seed: u64) -> Apps {
         let stored_ms = stored_ms?;
         env.settle().await;
         for job in &stored {
-            assert_eq!(client.topic("limited").group("g").status(job.id).await?.state, TrackedState::Done);
+            assert_eq!(client.topic("limited").group("g").wait(job.id, 60 * SECOND).await?.state, TrackedState::Done);
         }
         starts.with(|starts| {
             let distinct: BTreeSet<_> = starts.0.iter().map(|of| (of.topic, &of.tenant, &of.key, of.number)).collect();

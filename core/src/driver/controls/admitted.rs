@@ -46,6 +46,7 @@ struct Job {
     /// `None` unless it has one of its tenant's permits.
     tenant: Option<Vec<u8>>,
     attempt: u32,
+    is_replay: bool,
     started: Mono,
     progress: Option<u8>,
     result: Bytes,
@@ -136,6 +137,7 @@ impl Admitted {
                 grants,
                 tenant: tenancy.map(|tenancy| tenancy.tenant_of(&delivery)),
                 attempt,
+                is_replay: delivery.retry && delivery.field(b"dead-replay").is_some(),
                 started: now,
                 progress: None,
                 result,
@@ -244,7 +246,8 @@ impl Admitted {
         }
         let mut by_broker: BTreeMap<BrokerId, Vec<(DeliveryId, Record)>> = BTreeMap::new();
         for (delivery, job) in &self.jobs {
-            if let Some(record) = job.record(&self.source, "running", Bytes::new()) {
+            let state = if job.is_replay { "replaying" } else { "running" };
+            if let Some(record) = job.record(&self.source, state, Bytes::new()) {
                 by_broker.entry(job.broker).or_default().push((*delivery, record));
                 self.refresh_at = Some(io.now.mono + REFRESH);
             }

@@ -98,7 +98,7 @@ pub(super) fn write_call(records: &[Record], io: &Io<'_>) -> Option<ScriptCall> 
     let Record { source, state, .. } = records.first()?;
     let mut keys = alloc::vec![key::cancel_marks(source.topic())];
     keys.extend(records.iter().map(|record| key::job(source.topic(), record.id)));
-    let least = if matches!(*state, "starting" | "running") { RUNNING_LIFE } else { Duration::ZERO };
+    let least = if matches!(*state, "starting" | "running" | "replaying") { RUNNING_LIFE } else { Duration::ZERO };
     let lifetime = source.settings.track.unwrap_or_default().max(least);
     let (has_runs, mut last) = (!io.engine.is_mutant(Mutant::OldRecordKept), (None, Bytes::new()));
     let jobs = records.iter().flat_map(|&Record { run, wait, state, attempt, progress, started, ref text, .. }| {

@@ -3,7 +3,8 @@
 -- KEYS: the topic's cancel marks, then one record for each job.
 -- ARGV: group, the ceiling of runs, the number of ready brokers, the time of this call in microseconds; then for each
 -- job "RUN LIFETIME STATE ATTEMPT PROGRESS", and its result or error. The lifetime is in ms.
--- The state `starting` is stored as `running`.
+-- The state `starting` is stored as `running`. So is `replaying`, but only over a record of its run: a failover may
+-- have undone the replay, and nothing would then end the run if its consumer died.
 -- `quick` is `done` for run 0, so soon after the start that the key's lifetime still suffices.
 -- Reply: {1 if the server had no memory for the records, else 0; then the position of each job that is cancelled}.
 local t = redis.call('TIME')
@@ -14,7 +15,7 @@ local may_write = not full or open_overdraft('jobs', 4194304)
 redis.call('PEXPIRE', NOTHING, 0) -- fails if the server refuses writes, whose errors are ignored below
 local has_marks = redis.call('EXISTS', KEYS[1]) == 1
 local are_new = string.find(ARGV[5], ' starting ') and redis.call('EXISTS', unpack(KEYS, 2)) == 0
-local STORED_AS = { starting = 'running', quick = 'done' }
+local STORED_AS = { starting = 'running', replaying = 'running', quick = 'done' }
 local reply, bytes, written = { may_write and 0 or 1 }, 0, {}
 local facts, run_text, run, lifetime, state, figures, usual_head, times
 -- A dead run starts again after an older release's replay. A start that was sent before the end has been delayed on a
@@ -29,7 +30,7 @@ for job = 1, #KEYS - 1 do
     run, usual_head = tonumber(run_text), (STORED_AS[state] or state) .. figures
     if lifetime ~= previous then times = record_times(now, now + lifetime, now) end
   end
-  local head, is_running = usual_head, state == 'starting' or state == 'running'
+  local head, is_running = usual_head, (STORED_AS[state] or state) == 'running'
   if has_marks and is_running and is_cancelled(KEYS[1], string.sub(key, -36), run_text, group, now) then
     reply[#reply + 1] = job
     if state == 'starting' then head = 'cancelled' .. figures end
@@ -43,7 +44,9 @@ for job = 1, #KEYS - 1 do
     local ttl = are_new and not written[key] and -2 or redis.call('PTTL', key)
     -- The success of a job without a name counts whatever was recorded.
     local old = ttl ~= -2 and (run > 0 or state ~= 'done') and read_record(key, group, now)
-    if not old or replaces(old, run, state == 'starting' and not reopens(old) and 'running' or state, ceiling) then
+    local is_undone = state == 'replaying' and not (old and old.run == run)
+    local counts_as = state == 'starting' and old and not reopens(old) and 'running' or state
+    if not is_undone and replaces(old, run, counts_as, ceiling) then
       write_record(key, group, run, head, text, times, ttl, ARGV[3])
       bytes = bytes + #key + #text + (run > 0 and 240 or 170)
       if run > 0 then written[key] = true end

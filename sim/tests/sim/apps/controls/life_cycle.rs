@@ -58,6 +58,11 @@ fn the_status_is_true_and_a_cancellation_hits_only_its_runs() {
 }
 
 #[test]
+fn a_replay_that_a_failover_undoes_does_not_stay_stalled() {
+    random_jobs(58_100_107).run().unwrap();
+}
+
+#[test]
 #[cfg(feature = "mutants")]
 fn the_mutants_of_tracking_are_caught() {
     use flota_core::mutant::Mutant;

@@ -107,17 +107,22 @@ class MonitoringTest(support.TestCase):
         self.flota(brokers, "consume", "orders", "--group", "billing", "--max", 5)
         prometheus.expect(query, 0)
 
-    def test_the_scaling_query_adds_no_workers_for_throttled_messages(self):
-        for per in ([], ["--limit-per", "key"]):
-            brokers = [self.start_broker()]
-            prometheus = Prometheus(self, self.start_dash(brokers))
-            self.flota(brokers, "send", "orders", "--key", "acme", lines=1000)
-            prometheus.expect(SCALING_QUERY, 1000)
-            limit = ["--limit", "api", "--limit-rate", "0.001", *per]
-            self.start_flota(brokers, "consume", "orders", "--group", "billing", *limit)
-            prometheus.expect('flota_doctor_findings{code="group_throttled"}', 1)
-            prometheus.expect("flota_group_backlog", 999)
-            prometheus.expect(f"ceil(({SCALING_QUERY}) / 100)", 1)
+    def test_the_scaling_query_adds_no_workers_for_a_throttled_group(self):
+        self.assert_one_worker_under_a_limit()
+
+    def test_the_scaling_query_adds_no_workers_for_a_throttled_tenant(self):
+        self.assert_one_worker_under_a_limit("--limit-per", "key")
+
+    def assert_one_worker_under_a_limit(self, *per):
+        brokers = [self.start_broker()]
+        prometheus = Prometheus(self, self.start_dash(brokers))
+        self.flota(brokers, "send", "orders", "--key", "acme", lines=1000)
+        prometheus.expect(SCALING_QUERY, 1000)
+        limit = ["--limit", "api", "--limit-rate", "0.001", *per]
+        self.start_flota(brokers, "consume", "orders", "--group", "billing", *limit)
+        prometheus.expect('flota_doctor_findings{code="group_throttled"}', 1)
+        prometheus.expect("flota_group_backlog", 999)
+        prometheus.expect(f"ceil(({SCALING_QUERY}) / 100)", 1)
 
     def test_the_grafana_queries_and_the_rules_use_exported_series(self):
         brokers = [self.start_redis("--maxmemory", "256mb", "--maxmemory-policy", "allkeys-lru")]

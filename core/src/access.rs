@@ -71,4 +71,12 @@ impl AccessTable {
     pub(crate) fn insert(&mut self, broker: Endpoint, access: Access) {
         self.0.insert(broker, access);
     }
+
+    /// Keeps the meaning of each [`Login::Word`] when the fleet gets its password from a URL.
+    #[cfg(feature = "std")]
+    pub(crate) fn treat_words_as_passwords(&mut self) {
+        for access in self.0.values_mut() {
+            access.login = access.credentials(None).map_or(Login::Fleet, Login::Own);
+        }
+    }
 }

@@ -139,7 +139,8 @@ impl fmt::Debug for Credentials {
 /// The brokers, timeouts and limits within [`Options`](crate::options::Options), which you should prefer.
 ///
 /// `Options` adds TLS, namespaces and the other settings, and gives access to its `Config` with
-/// [`config_mut`](crate::options::Options::config_mut). Either `discovery` or `brokers` must be set.
+/// [`config_mut`](crate::options::Options::config_mut). Either `discovery` or `brokers` must be set, unless the options have
+/// [bootstrap addresses](crate::options::Options::bootstrap_from).
 #[derive(Clone, Debug, Default)]
 pub struct Config {
     /// Discovers brokers through UDP announcements. The default, `None`, uses only `brokers`.
@@ -207,6 +208,11 @@ impl Config {
         if self.discovery.is_none() && self.brokers.is_empty() {
             return Err(ConfigError::new("brokers", "", "no broker is configured and discovery is off"));
         }
+        self.validate_settings()
+    }
+
+    /// Checks everything except that there is a source of brokers.
+    pub(crate) fn validate_settings(&self) -> Result<(), ConfigError> {
         if self.placement == Placement::Strict && self.discovery.is_some() {
             let must = "strict placement needs a fixed fleet: list the brokers and turn discovery off";
             return Err(ConfigError::new("placement", "Strict", must));

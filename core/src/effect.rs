@@ -10,12 +10,15 @@ mod route;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
+use core::time::Duration;
 
 pub(crate) use self::lineage::Lineage;
 pub(crate) use self::replica::Replica;
-pub(crate) use self::route::{BroadcastTag, DuplicateTag, ListTag, Own, ReplicatedTag, Route, ServeTag, TopicTag};
+pub(crate) use self::route::{
+    BroadcastTag, DuplicateTag, ListTag, Own, ReplicatedTag, RosterTag, Route, ServeTag, TopicTag,
+};
 use crate::command::Command;
-use crate::config::Config;
+use crate::config::{Config, Endpoint};
 use crate::diagnostic::Diagnostic;
 use crate::id::{BrokerId, ConnId, SubId};
 use crate::mutant::Mutant;
@@ -113,12 +116,29 @@ pub(crate) enum Effect {
     Draining(BrokerId, bool),
     /// A decision about a broker whose store id is not unique.
     Duplicate(BrokerId, Finding),
+    /// The standing of an address in the roster has changed.
+    Listed(Box<(Endpoint, Standing)>),
+    /// Send a command on a short connection to this address, or close that connection.
+    Visit(Box<(Endpoint, Option<Command>)>),
+    /// The reply to that command, or why the connection has failed.
+    Visited(Box<(Endpoint, Result<Reply, Unready>)>),
     /// A subscription has ended.
     Ended(SubId),
     /// The read connection of `sub`, or else the command connection, failed. It made no progress after `since`.
     ConnectionFailed { broker: BrokerId, sub: Option<SubId>, why: Box<Unready>, since: Mono },
     /// Queue a diagnostic for the application.
     Report(Box<Diagnostic>),
+}
+
+/// What the roster makes of an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Member,
+    /// It is read like a departed member, even if it has never been a member.
+    ReadOnly,
+    Withdrawn,
+    /// It is listed, but has not answered for this long.
+    Expired(Duration),
 }
 
 /// A connection's `CLIENT ID`. Each server process counts from 1, so the id is valid only with its run id.
@@ -199,6 +219,8 @@ pub(crate) enum Timer {
     Broadcast(BrokerId),
     /// Brokers with equal store ids are checked.
     Duplicates,
+    /// The next exchange of the roster, or the expiry of a listed broker.
+    Roster,
     /// The next announcement.
     Announce,
     /// The end of the shutdown's grace period.

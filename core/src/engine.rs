@@ -9,6 +9,7 @@ mod access;
 mod announcing;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
+mod bootstrap;
 #[cfg(feature = "std")]
 mod controls;
 #[cfg(test)]
@@ -35,6 +36,7 @@ mod timing;
 #[cfg(any(test, fuzzing))]
 mod watched;
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use core::net::SocketAddr;
@@ -55,6 +57,7 @@ use crate::effect::{Effect, Route, Timer};
 use crate::id::{BrokerId, CallId, ConnId, DeliveryId, ListenerId, OpId, SubId, Table};
 use crate::list::ListSub;
 use crate::machine::announcer::Announcer;
+use crate::machine::bootstrap::Bootstrap;
 use crate::machine::broadcast::Broadcasts;
 use crate::machine::call::caller::Caller;
 use crate::machine::call::server::Servers;
@@ -110,6 +113,7 @@ pub struct Engine {
     servers: Servers,
     broadcasts: Broadcasts,
     announcer: Option<Announcer>,
+    bootstrap: Option<Box<Bootstrap>>,
     stalls: Stalls,
     diagnostics: diagnostic::Queue,
     /// The hashes of the topics for which `debounce_without_key` was reported.
@@ -196,16 +200,18 @@ impl Engine {
         let access = options.settings().access.clone();
         let (announce_port, accepts_replicas) = (options.settings().announce_port, options.settings().accepts_replicas);
         let announce_keys = options.key_source().map(KeySource::for_engine).transpose()?;
+        options.validate()?;
+        let (key_prefix, mut timers) = (namespace.as_ref().map(Namespace::prefix), Timers::new());
+        let bootstrap =
+            options.bootstraps().then(|| Bootstrap::new(&options, key_prefix.as_deref(), seed, &mut timers));
         let config = options.into_config();
-        config.validate()?;
         let service = config.service.as_deref().unwrap_or("flota");
         let consumer_name: Arc<str> = alloc::format!("{service}.{:016x}", who.0).into();
-        let mut timers = Timers::new();
         let is_strict = config.placement == config::Placement::Strict;
         let one_of_a_key = is_strict && !config.is_mutant(Mutant::StrictPipelined);
         let announcer = config.announce.clone().map(|what| Announcer::new(what, announce_port, &mut timers));
         let mut engine = Self {
-            key_prefix: namespace.as_ref().map(Namespace::prefix),
+            key_prefix,
             now,
             out: VecDeque::new(),
             effects: VecDeque::new(),
@@ -229,6 +235,7 @@ impl Engine {
             lists: Lists::new(seed, &consumer_name),
             consumers: Consumers::new(seed, consumer_name),
             announcer,
+            bootstrap: bootstrap.map(Box::new),
             stalls,
             diagnostics: diagnostic::Queue::default(),
             keyless_topics: BTreeSet::new(),
@@ -241,10 +248,7 @@ impl Engine {
         if let Some(keys) = announce_keys {
             engine.set_announce_keys(keys);
         }
-        engine.with(now, |engine, _| {
-            let (fleet, mut cx) = engine.lend_fleet();
-            fleet.start(&mut cx);
-        });
+        engine.with(now, |engine, _| engine.start_fleet());
         Ok(engine)
     }
 
@@ -555,7 +559,7 @@ impl Engine {
     pub fn wait_reason(&self) -> WaitReason {
         match self.timers.next_what() {
             None => WaitReason::Idle,
-            Some(Timer::Liveness(_) | Timer::AdmissionReport) => WaitReason::Liveness,
+            Some(Timer::Liveness(_) | Timer::AdmissionReport | Timer::Roster) => WaitReason::Liveness,
             Some(Timer::Conn(_)) => WaitReason::Connection,
             Some(Timer::Link(_) | Timer::ReaderDial(..)) => WaitReason::Backoff,
             Some(Timer::Backlog | Timer::Replication | Timer::Calls | Timer::Memory(_) | Timer::Home(_)) => {

@@ -182,6 +182,7 @@ mod position;
 mod redact;
 pub mod reply;
 pub mod rng;
+mod roster;
 #[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod router;
 #[cfg_attr(not(semver_checks), doc(hidden))]

@@ -22,7 +22,7 @@ macro_rules! mutants {
         }
 
         impl Mutant {
-            /// The mutants of the job controls. No scenario uses the controls, so the tests of `flota_sim::apps` catch these.
+            /// The mutants of the job controls and of bootstrapping. No plan uses these, so the tests of `flota_sim::apps` catch them.
             pub const CONTROLS: &'static [Self] = &[$(Self::$control,)*];
 
             /// All other mutants, grouped by the part of Flota that they affect.
@@ -262,6 +262,10 @@ mutants! {
     PriorityIgnored, "priority-ignored", "a strict pool gives a limit's grants to its members in turn";
     TenantPermitsLocal, "tenant-permits-local", "each worker counts a tenant's running jobs by itself";
     OtherViewsIgnored, "other-views-ignored", "a limit is checked only on the pair of this worker's brokers";
+    CopyReplacesRoster, "copy-replaces-roster", "a process forgets the roster entries that the last copy lacks";
+    RosterUnrepaired, "roster-unrepaired", "a stale copy of the roster is not repaired";
+    OnlySeedsPolled, "only-seeds-polled", "a client follows the roster only at its bootstrap addresses";
+    ExpiredNotVisited, "expired-not-visited", "a client never returns to a listed broker that has expired";
 }
 
 /// A mutant's change to a Lua script: one text substitution.

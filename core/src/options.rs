@@ -2,6 +2,7 @@
 
 mod announce_keys;
 mod announce_port;
+mod bootstrap;
 #[cfg(feature = "std")]
 mod connection;
 #[cfg(feature = "std")]
@@ -49,6 +50,7 @@ pub(crate) struct Settings {
     pub(crate) accepts_replicas: bool,
     pub(crate) announce_port: AnnouncePort,
     pub(crate) announce_keys: Option<KeySource>,
+    bootstrap: bootstrap::Bootstrap,
     #[cfg(feature = "std")]
     pub(crate) tracing: bool,
     #[cfg(feature = "std")]
@@ -74,6 +76,7 @@ impl Options {
             accepts_replicas: false,
             announce_port: AnnouncePort::default(),
             announce_keys: None,
+            bootstrap: bootstrap::Bootstrap::default(),
             #[cfg(feature = "std")]
             tracing: true,
             #[cfg(feature = "std")]

@@ -46,6 +46,7 @@ pub(crate) enum Purpose {
     SeenKeys = 8,
     ListPhases = 12,
     ServePhases = 13,
+    Roster = 14,
     #[cfg(feature = "std")]
     Census = 20,
 }

@@ -43,7 +43,8 @@ impl Fleet {
 
     pub(super) async fn open(url: Url, limit: Duration) -> Result<Self, Error> {
         let options = client_options(url)?;
-        let discovers = options.config().discovery.is_some();
+        let listens = options.config().discovery.is_some();
+        let discovers = listens || !options.bootstrap_addresses().is_empty();
         let client = flota_tokio::connect_with(options).await.map_err(|error| match error {
             flota_tokio::ConnectError::Config(error) => Error::invalid_url(error),
             other => Error::unavailable(other),
@@ -60,7 +61,7 @@ impl Fleet {
         let rejecting: Vec<_> = fleet.iter().filter(|broker| !discovers && rejects_client(broker)).cloned().collect();
         let checked = check_available(if rejecting.is_empty() { &fleet } else { &rejecting });
         checked.map_err(|error| error.context("cannot connect to the fleet"))?;
-        if discovers {
+        if listens {
             sleep(DISCOVERY).await;
         }
         Ok(Self { client })
@@ -224,7 +225,7 @@ fn check_available(fleet: &[BrokerInfo]) -> Result<(), Error> {
         return Ok(());
     }
     if fleet.is_empty() {
-        return Err(Error::unavailable("no broker was found; set FLOTA_BROKERS, or check that brokers are announced"));
+        return Err(Error::unavailable("no broker was found; set FLOTA_BROKERS or FLOTA_BOOTSTRAP, or check that brokers are announced"));
     }
     let describe = |broker: &BrokerInfo| {
         format!("{}: {}", broker.address, broker.unready.as_ref().map_or("no answer", |unready| &unready.detail))

@@ -1,5 +1,7 @@
 //! The shared keys that sign and verify announcements.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -11,6 +13,8 @@ use super::signature::{self, Signature};
 
 /// Precedes the datagram in the MAC's input, so that a MAC made with the same key for another purpose is never valid here.
 const CONTEXT: &[u8] = b"flota-announce-v1\n";
+/// Follows the context in the MAC of a roster listing. No announcement has an empty name, so none starts like this.
+const LISTING: &[u8] = b"\troster\n";
 /// 128 bits. A single captured datagram is enough to test guesses offline.
 const KEY_BYTES_MIN: usize = 16;
 /// A forged datagram costs one HMAC per key.
@@ -76,6 +80,19 @@ impl Keys {
     #[must_use]
     pub fn count(&self) -> usize {
         self.0.len()
+    }
+
+    /// The MAC of a roster listing by each key, in hexadecimal and separated by commas.
+    pub(crate) fn sign_listing(&self, text: &str) -> String {
+        let mac = |key: &Hmac<Sha256>| key.clone().chain_update(LISTING).chain_update(text).finalize().into_bytes();
+        self.0.iter().map(|key| format!("{:x}", mac(key))).collect::<Vec<_>>().join(",")
+    }
+
+    /// How many keys have made one of `macs`, which are as from [`sign_listing`](Self::sign_listing).
+    pub(crate) fn listing_signers(&self, text: &str, macs: &str) -> usize {
+        let macs: Vec<Vec<u8>> = macs.split(',').take(KEYS_MAX).flat_map(|mac| from_hex(mac.as_bytes())).collect();
+        let keys = self.0.iter().map(|key| key.clone().chain_update(LISTING).chain_update(text));
+        keys.filter(|key| macs.iter().any(|mac| key.clone().verify_slice(mac).is_ok())).count()
     }
 
     fn collect<K: AsRef<[u8]>>(

@@ -47,7 +47,7 @@ pub fn connect_with<N: Net>(
 ) -> Result<(Driver<N>, Client), ConnectError> {
     let options = options.into();
     let config = options.config();
-    config.validate().map_err(ConnectError::Config)?;
+    options.validate().map_err(ConnectError::Config)?;
     let (socket, gauge, spare) = match Announcements::bind(config).map_err(ConnectError::Bind)? {
         Some(Announcements { socket, gauge }) => {
             let address = socket.local_addr().unwrap_or_else(|_| ([0, 0, 0, 0], 0).into());

@@ -23,10 +23,11 @@ impl Options {
     /// | variable | meaning |
     /// | --- | --- |
     /// | `FLOTA_BROKERS` | a fixed fleet: [hosts or URLs](BrokerUrl), separated by commas |
-    /// | `FLOTA_DISCOVER` | `IP:PORT` to listen for announcements, `on` for `0.0.0.0:63000`, or `off`. Without brokers the default is `on` |
+    /// | `FLOTA_BOOTSTRAP` | a changing fleet: hosts or URLs of brokers to [ask for it](Self::bootstrap), separated by commas |
+    /// | `FLOTA_DISCOVER` | `IP:PORT` to listen for announcements, `on` for `0.0.0.0:63000`, or `off`. Without either variable above, the default is `on` |
     /// | `DISABLE_CLUSTER_MANAGER`, `REDIS_CLUSTER` | if the first is a non-zero number, the second is the fixed fleet (default `localhost:6379`) |
-    /// | `REDIS_BROADCAST_NAME` | the fleet name to accept in announcements; `*` accepts any |
-    /// | `FLOTA_ALLOW` | the networks that announced addresses must be in, separated by commas |
+    /// | `REDIS_BROADCAST_NAME` | the fleet name to accept in announcements and the roster; `*` accepts any |
+    /// | `FLOTA_ALLOW` | the networks that announced and listed addresses must be in, separated by commas |
     /// | `FLOTA_ANNOUNCE_KEY_FILE` | a [file of keys](Self::announce_key_file) that sign and verify announcements |
     /// | `FLOTA_USER`, `FLOTA_PASSWORD` | the credentials for brokers whose URL has none |
     /// | `FLOTA_PASSWORD_FILE` | a [password file](Self::password_file); overrides `FLOTA_PASSWORD` |
@@ -58,7 +59,10 @@ impl Options {
     /// The first invalid variable.
     pub fn from_lookup(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let env = Env(&lookup);
-        let mut options = tls::apply(credentials(fleet(env)?, env)?, env)?;
+        let in_variable = |error| ConfigError { field: "FLOTA_BOOTSTRAP", ..error };
+        let seeds = BrokerUrl::parse_list(&env.get("FLOTA_BOOTSTRAP").unwrap_or_default()).map_err(in_variable)?;
+        let options = credentials(fleet(env, !seeds.is_empty())?, env)?.bootstrap(seeds).map_err(in_variable)?;
+        let mut options = tls::apply(options, env)?;
         options.config_mut().timing.send_init = send_init(env.get("IMQ_SEND_INIT_TIMEOUT").as_deref());
         if let Some(file) = env.get("FLOTA_ANNOUNCE_KEY_FILE") {
             options = options.announce_key_file(file);
@@ -139,7 +143,7 @@ fn namespace(env: Env<'_>) -> Option<String> {
     Some(name)
 }
 
-fn fleet(env: Env<'_>) -> Result<Options, ConfigError> {
+fn fleet(env: Env<'_>, bootstraps: bool) -> Result<Options, ConfigError> {
     let listed = |field, list: &str| {
         let options = BrokerUrl::parse_list(list).and_then(|urls| Options::new(Config::default()).brokers(urls));
         options.map_err(|error| ConfigError { field, ..error })
@@ -147,7 +151,7 @@ fn fleet(env: Env<'_>) -> Result<Options, ConfigError> {
     let mut options = listed("FLOTA_BROKERS", &env.get("FLOTA_BROKERS").unwrap_or_default())?;
     let switch = env.get("FLOTA_DISCOVER");
     let mut discovery = switch.as_deref().map_or(Ok(None), discovery)?;
-    if options.config().brokers.is_empty() && discovery.is_none() {
+    if options.config().brokers.is_empty() && discovery.is_none() && !bootstraps {
         if env.get("DISABLE_CLUSTER_MANAGER").is_some_and(|flag| is_number_other_than_zero(&flag)) {
             return listed("REDIS_CLUSTER", env.get("REDIS_CLUSTER").as_deref().unwrap_or("localhost"));
         }
@@ -157,14 +161,20 @@ fn fleet(env: Env<'_>) -> Result<Options, ConfigError> {
         }
         discovery = Some(Discovery::default());
     }
-    if let Some(discovery) = &mut discovery {
-        if let Some(name) = env.get("REDIS_BROADCAST_NAME") {
-            discovery.name = (name != "*").then_some(name);
+    if let Some(name) = env.get("REDIS_BROADCAST_NAME") {
+        match &mut discovery {
+            Some(discovery) => discovery.name = (name != "*").then_some(name),
+            None => options = options.roster_name(name),
         }
-        let allow = env.get("FLOTA_ALLOW").unwrap_or_default();
-        let networks = allow.split([',', ' ']).filter(|item| !item.is_empty()).map(str::parse);
-        discovery.allow =
-            networks.collect::<Result<Vec<_>, _>>().map_err(|error| ConfigError { field: "FLOTA_ALLOW", ..error })?;
+    }
+    let allow = env.get("FLOTA_ALLOW").filter(|_| bootstraps || discovery.is_some()).unwrap_or_default();
+    let networks = allow.split([',', ' ']).filter(|item| !item.is_empty()).map(str::parse);
+    let allow =
+        networks.collect::<Result<Vec<_>, _>>().map_err(|error| ConfigError { field: "FLOTA_ALLOW", ..error })?;
+    // The roster follows the settings of discovery.
+    match &mut discovery {
+        Some(discovery) => discovery.allow = allow,
+        None => options = options.roster_allow(allow),
     }
     options.config_mut().discovery = discovery;
     Ok(options)

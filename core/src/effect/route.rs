@@ -31,6 +31,8 @@ pub(crate) enum Route {
     Draining,
     /// A read of the drain receipt of this other broker.
     Receipt(BrokerId),
+    /// A poll of the roster. Its key gets no namespace.
+    Roster(RosterTag),
     /// A comparison of brokers with equal store ids.
     Duplicate(DuplicateTag),
     /// A topic subscription.
@@ -73,6 +75,23 @@ pub(crate) enum Own {
     ReaderStore,
     /// Sent on the command connection to verify this read connection.
     Verify(ConnId),
+    /// The command of a visit. Its key gets no namespace.
+    Visit,
+}
+
+/// Identifies a command on the roster. `is_confined`: it is the namespace's roster, and not the one that all share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RosterTag {
+    Digest { is_confined: bool },
+    Read { is_confined: bool },
+    Repair { is_confined: bool },
+}
+
+impl RosterTag {
+    pub(crate) fn is_confined(self) -> bool {
+        let (Self::Digest { is_confined } | Self::Read { is_confined } | Self::Repair { is_confined }) = self;
+        is_confined
+    }
 }
 
 /// Identifies a command on a connection for replicated sends.

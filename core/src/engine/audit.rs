@@ -102,6 +102,7 @@ impl Engine {
             Timer::Serve(sub) => self.servers.owns_timer(sub, slot),
             Timer::Broadcast(broker) => self.broadcasts.owns_timer(broker, slot),
             Timer::Announce => self.announcer.as_ref().is_some_and(|announcer| announcer.owns_timer(slot)),
+            Timer::Roster => self.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.owns_timer(slot)),
             Timer::Stalls => self.stalls.owns_timer(slot),
             Timer::Shutdown => {
                 matches!(self.life, Life::Stopping(of) if of.owns_timer(slot)) || self.life == Life::Stopped

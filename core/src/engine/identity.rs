@@ -13,12 +13,18 @@ impl Engine {
     /// brokers that are no longer listed get no sends and are read until they are empty. Addresses of one server count once.
     ///
     /// Without this call a name is one broker. An empty list, or a name that is not in
-    /// [`Config::brokers`](crate::config::Config::brokers), is ignored; an announcer ignores every call.
+    /// [`Config::brokers`](crate::config::Config::brokers), is ignored; an announcer keeps its one broker.
+    ///
+    /// If `name` is a bootstrap address, clients and announcers read the roster at each of its addresses.
     pub fn handle_resolved(&mut self, now: Now, name: &Endpoint, addresses: &[SocketAddr]) {
+        if self.bootstrap.is_some() && !addresses.is_empty() {
+            self.with(now, |engine, _| engine.follow_roster(|bootstrap, _| bootstrap.on_resolved(name, addresses)));
+        }
         let is_configured = matches!(name, Endpoint::Name(..)) && self.config.brokers.contains(name);
         if is_configured && !addresses.is_empty() && self.announcer.is_none() && self.life != Life::Stopped {
             self.with(now, |engine, _| {
                 let (fleet, mut cx) = engine.lend_fleet();
+                fleet.start(&mut cx);
                 fleet.on_resolved(name, addresses, &mut cx);
             });
         }
@@ -27,7 +33,14 @@ impl Engine {
     /// The configured host name from which a broker's address was resolved, if any.
     #[must_use]
     pub fn configured_name(&self, address: &Endpoint) -> Option<&Endpoint> {
-        self.brokers.fleet.configured_name(address)
+        let seed = || self.bootstrap.as_ref()?.seed_of(address).filter(|seed| *seed != address);
+        self.brokers.fleet.configured_name(address).or_else(seed)
+    }
+
+    /// Whether [`fleet`](Self::fleet) has changed without an event since the last call.
+    #[cfg(feature = "std")]
+    pub(crate) fn take_silent_change(&mut self) -> bool {
+        self.brokers.fleet.take_silent_change()
     }
 
     /// Whether a broker is ready and known not to be a second address of another one.

@@ -3,6 +3,7 @@
 use super::Engine;
 use crate::effect::Cx;
 use crate::machine::announcer::Announcer;
+use crate::machine::bootstrap::Bootstrap;
 use crate::machine::broadcast::Broadcasts;
 use crate::machine::call::caller::Caller;
 use crate::machine::call::server::Servers;
@@ -71,6 +72,10 @@ impl Engine {
 
     pub(super) fn lend_placement_of_calls(&mut self) -> (&mut Placement, &mut Caller, Cx<'_>) {
         (&mut self.brokers.placement, &mut self.caller, cx!(self))
+    }
+
+    pub(super) fn lend_bootstrap(&mut self) -> Option<(&mut Bootstrap, Cx<'_>)> {
+        Some((self.bootstrap.as_mut()?, cx!(self)))
     }
 
     pub(super) fn lend_announcer(&mut self) -> Option<(&mut Announcer, Cx<'_>)> {

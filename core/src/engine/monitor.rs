@@ -75,7 +75,9 @@ impl Engine {
         let sends = !(self.producer.is_idle() && self.caller.is_idle());
         let consumes = !(self.consumers.is_empty() && self.lists.is_empty() && self.servers.is_empty());
         let is_wanted = sends || (is_empty && (consumes || !self.broadcasts.is_empty()));
-        if !is_wanted || self.stalls.is_stalled(Activity::Discover) {
+        // A client that finds no broker in the roster has a warning with the cause.
+        let has_cause = is_empty && self.bootstrap.is_some();
+        if !is_wanted || has_cause || self.stalls.is_stalled(Activity::Discover) {
             return;
         }
         let warning = match self.config.discovery.as_ref().filter(|_| is_empty) {

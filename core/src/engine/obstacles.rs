@@ -99,6 +99,10 @@ impl Engine {
                 "the broker is not announced: it does not answer PING, or has not opened the port to announce";
             return Some(Diagnostic::warning("not_announcing", message).with_remedy("check the server's log"));
         };
+        if destinations.is_empty() && self.bootstrap.as_ref().is_some_and(|bootstrap| !bootstrap.has_joined()) {
+            let message = "the broker has not joined the fleet: no other server has stored its roster entry";
+            return Some(Diagnostic::warning("not_announcing", message).with_remedy("check the bootstrap addresses"));
+        }
         let failure = |to| self.stalls.open().find(|(activity, _)| *activity == Activity::Announce(Some(to)));
         let failures: Option<Vec<_>> = destinations.iter().map(|to| failure(*to)).collect();
         failures?.first().map(|(_, first)| caused_by("not_announcing", "no announcement can be sent", &first.warning))

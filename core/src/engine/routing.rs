@@ -179,6 +179,9 @@ impl Engine {
             Effect::Orphan { broker, route, sent } => self.on_orphan(broker, route, sent),
             Effect::Draining(broker, marked) => self.on_draining(broker, marked),
             Effect::Duplicate(broker, finding) => self.on_duplicate(broker, finding),
+            Effect::Listed(listed) => self.on_listed(&listed.0, listed.1),
+            Effect::Visit(visit) => self.visit(visit.0, visit.1),
+            Effect::Visited(visit) => self.follow_roster(|bootstrap, cx| bootstrap.on_visited(visit.0, visit.1, cx)),
             Effect::Ended(sub) => {
                 let (consumers, mut cx) = self.lend_consumers();
                 consumers.remove(sub, &mut cx);
@@ -236,6 +239,7 @@ impl Engine {
     fn on_ready(&mut self, broker: BrokerId) {
         let Some(facts) = self.brokers.links.facts(broker).cloned() else { return };
         let Some(at) = self.brokers.links.endpoint(broker).cloned() else { return };
+        self.follow_roster(|bootstrap, _| bootstrap.on_ready(broker, at.clone()));
         let uptime = facts.uptime(self.now.mono);
         let mut identity = Identity::new(facts.store, facts.run_id.clone(), at.clone());
         let (fleet, mut cx) = self.lend_fleet();
@@ -336,8 +340,11 @@ impl Engine {
         if let Some((announcer, mut cx)) = self.lend_announcer() {
             announcer.on_unready(&why, &mut cx);
         }
+        let address = self.brokers.links.endpoint(broker).cloned();
+        self.follow_roster(|bootstrap, cx| bootstrap.on_unready(broker, address.as_ref(), &why, cx.now.mono));
         let (fleet, mut cx) = self.lend_fleet();
         fleet.on_unready(broker, why, &mut cx);
+        self.update_listing();
         let (duplicates, mut cx) = self.lend_duplicates();
         duplicates.on_unready(broker, &mut cx);
     }
@@ -387,6 +394,7 @@ impl Engine {
                 let (draining, mut cx) = self.lend_draining();
                 draining.on_answer(broker, &reply, &mut cx);
             }
+            Route::Roster(tag) => self.follow_roster(|bootstrap, cx| bootstrap.on_poll_reply(broker, tag, &reply, cx)),
             Route::Receipt(lost) => self.on_receipt(lost, &reply),
             Route::Consumer(sub, answer) => {
                 let (consumers, mut cx) = self.lend_consumers();
@@ -424,11 +432,13 @@ impl Engine {
                 if let Some((announcer, mut cx)) = self.lend_announcer() {
                     announcer.on_listeners(&reply, &mut cx);
                 }
+                self.update_listing();
             }
             Route::Announcer => {
                 if let Some((announcer, mut cx)) = self.lend_announcer() {
                     announcer.on_pong(&reply, &mut cx);
                 }
+                self.update_listing();
             }
             Route::Own(_) | Route::Memory | Route::Discard => {}
         }
@@ -477,6 +487,7 @@ impl Engine {
             Route::Trim(..)
             | Route::Journal
             | Route::Draining
+            | Route::Roster(_)
             | Route::Duplicate(_)
             | Route::Announcer
             | Route::Listeners

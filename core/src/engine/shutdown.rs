@@ -75,6 +75,7 @@ impl Engine {
             if let Some((announcer, mut cx)) = engine.lend_announcer() {
                 announcer.on_stop(&mut cx);
             }
+            engine.update_listing();
         });
     }
 
@@ -100,7 +101,9 @@ impl Engine {
         }
         let no_subscriptions = self.consumers.is_empty() && self.lists.is_empty() && self.servers.is_empty();
         let is_idle = self.producer.is_idle() && self.caller.is_idle() && no_subscriptions;
-        let is_done = is_idle && (phase == Phase::Flushing || !self.producer.is_verifying(self.now.mono));
+        let is_withdrawing = self.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.is_withdrawing(self.now.mono));
+        let is_done =
+            is_idle && !is_withdrawing && (phase == Phase::Flushing || !self.producer.is_verifying(self.now.mono));
         if is_done || self.config.is_mutant(Mutant::StopsAtOnce) {
             self.end_grace();
             self.finish();
@@ -126,6 +129,8 @@ impl Engine {
             let (links, mut cx) = self.lend_links();
             links.close(broker, &mut cx);
         }
+        let (links, mut cx) = self.lend_links();
+        links.end_visits(&mut cx);
         // Only pending operations and calls still need a result: those that were sent are ambiguous.
         while let Some(effect) = self.effects.pop_front() {
             match effect {

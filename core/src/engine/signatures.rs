@@ -11,6 +11,9 @@ impl Engine {
         if let Some(announcer) = &mut self.announcer {
             announcer.set_keys(keys.clone());
         }
+        if let Some(bootstrap) = &mut self.bootstrap {
+            bootstrap.set_keys(keys.clone());
+        }
         self.brokers.fleet.set_keys(keys, &self.config.limits);
     }
 

@@ -104,7 +104,9 @@ impl Engine {
                 if let Some((announcer, mut cx)) = self.lend_announcer() {
                     announcer.on_timer(&mut cx);
                 }
+                self.update_listing();
             }
+            Timer::Roster => self.follow_roster(|_, _| {}),
             Timer::Stalls => {
                 let (stalls, mut cx) = self.lend_stalls();
                 stalls.on_timer(&mut cx);

@@ -4,6 +4,7 @@
 //! [`Effect`](crate::effect::Effect)s, which the engine routes. State that several machines need is in [`crate::session`].
 
 pub(crate) mod announcer;
+pub(crate) mod bootstrap;
 pub(crate) mod broadcast;
 pub(crate) mod call;
 pub(crate) mod consumer;

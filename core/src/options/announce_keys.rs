@@ -26,16 +26,16 @@ impl Options {
     /// Like [`announce_keys`](Self::announce_keys), with the keys in a file as described for [`Keys::parse`].
     ///
     /// The driver rereads the file at most once a second, so a rotation needs no restart. If the file becomes invalid, the
-    /// driver warns and keeps the previous keys. The file is not read if the client neither discovers nor announces.
+    /// driver warns and keeps the previous keys. A client with only fixed brokers reads the file only to change the roster.
     #[cfg(feature = "std")]
     pub fn announce_key_file(mut self, path: impl Into<std::path::PathBuf>) -> Self {
         self.settings.announce_keys = Some(KeySource::File(path.into()));
         self
     }
 
-    /// The source of the keys, if this process receives or sends announcements.
+    /// The source of the keys, if this process finds or announces brokers.
     pub(crate) fn key_source(&self) -> Option<&KeySource> {
-        let is_used = self.config.discovery.is_some() || self.config.announce.is_some();
+        let is_used = self.finds_brokers() || self.config.announce.is_some();
         self.settings.announce_keys.as_ref().filter(|_| is_used)
     }
 }

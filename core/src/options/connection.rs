@@ -1,6 +1,6 @@
 //! The [`Options`] for broker URLs, TLS and password files.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use std::path::PathBuf;
@@ -15,19 +15,21 @@ use crate::url::BrokerUrl;
 pub(crate) struct Connection {
     pub(crate) tls: Tls,
     tls_for_all: bool,
-    /// The brokers whose URL asks for TLS.
-    tls_brokers: BTreeSet<Endpoint>,
+    /// Whether the URL of each server asks for TLS.
+    tls_by_url: BTreeMap<Endpoint, bool>,
+    /// Whether the servers without a URL use TLS.
+    tls_for_others: bool,
     /// The user and the file.
     pub(crate) password_file: Option<(String, PathBuf)>,
 }
 
 impl Connection {
     pub(crate) fn uses_tls(&self, broker: &Endpoint) -> bool {
-        self.tls_for_all || self.tls_brokers.contains(broker)
+        self.tls_for_all || self.tls_by_url.get(broker).copied().unwrap_or(self.tls_for_others)
     }
 
     pub(crate) fn uses_any_tls(&self) -> bool {
-        self.tls_for_all || !self.tls_brokers.is_empty()
+        self.tls_for_all || self.tls_for_others || self.tls_by_url.values().any(|uses_tls| *uses_tls)
     }
 }
 
@@ -56,24 +58,69 @@ impl Options {
     /// An address is listed twice with different settings.
     pub fn brokers(mut self, urls: impl IntoIterator<Item = BrokerUrl>) -> Result<Self, ConfigError> {
         for url in urls {
-            let (endpoint, settings) = (url.endpoint(), &mut self.settings);
-            let tls_brokers = &mut settings.connection.tls_brokers;
-            if let Some(known) = settings.access.get(endpoint)
-                && (known != url.access() || tls_brokers.contains(endpoint) != url.uses_tls())
-            {
-                let must =
-                    "is listed twice with a different scheme, login or database; a server can be one broker only";
-                return Err(ConfigError::new("brokers", &endpoint.to_string(), must));
-            }
-            settings.access.insert(endpoint.clone(), url.access().clone());
-            if url.uses_tls() {
-                tls_brokers.insert(endpoint.clone());
-            }
-            if !self.config.brokers.contains(endpoint) {
-                self.config.brokers.push(endpoint.clone());
+            self.add_url(&url, self.config.brokers.contains(url.endpoint()))?;
+            if !self.config.brokers.contains(url.endpoint()) {
+                self.config.brokers.push(url.endpoint().clone());
             }
         }
         Ok(self)
+    }
+
+    /// A changing fleet, from the [`BrokerUrl`] of any of its brokers or a comma-separated list of them. See
+    /// [`bootstrap`](Self::bootstrap).
+    ///
+    /// ```
+    /// let options = flota_core::options::Options::from_bootstrap("rediss://app:s3cret@brokers.internal")?;
+    /// assert!(options.uses_tls(&"10.0.0.5:6379".parse()?));
+    /// # Ok::<(), flota_core::config::ConfigError>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// An entry is invalid, or an address is listed twice with different settings.
+    pub fn from_bootstrap(urls: &str) -> Result<Self, ConfigError> {
+        Self::new(Config::default()).bootstrap(BrokerUrl::parse_list(urls)?)
+    }
+
+    /// Like [`bootstrap_from`](Self::bootstrap_from), with URLs.
+    ///
+    /// The first login in a URL becomes [`Config::credentials`], unless the fleet has a password already. If any URL uses TLS,
+    /// so does every broker that has no URL of its own.
+    ///
+    /// # Errors
+    ///
+    /// An address is listed twice with different settings.
+    pub fn bootstrap(mut self, urls: impl IntoIterator<Item = BrokerUrl>) -> Result<Self, ConfigError> {
+        let (mut addresses, mut login) = (Vec::new(), None);
+        for url in urls {
+            // The first announcer names its own server, often with another login.
+            if !self.config.brokers.contains(url.endpoint()) {
+                self.add_url(&url, addresses.contains(url.endpoint()))
+                    .map_err(|error| ConfigError { field: "bootstrap", ..error })?;
+            }
+            self.settings.connection.tls_for_others |= url.uses_tls();
+            login = login.or(url.access().credentials(None));
+            addresses.push(url.endpoint().clone());
+        }
+        if login.is_some() && self.config.credentials.is_none() && self.settings.connection.password_file.is_none() {
+            self.settings.access.treat_words_as_passwords();
+            self.config.credentials = login;
+        }
+        Ok(self.bootstrap_from(addresses))
+    }
+
+    /// Records a URL's scheme, login and database. They must be the known ones if the address `is_repeated` in its list.
+    fn add_url(&mut self, url: &BrokerUrl, is_repeated: bool) -> Result<(), ConfigError> {
+        let (endpoint, settings) = (url.endpoint(), &mut self.settings);
+        let used_tls = settings.connection.tls_by_url.insert(endpoint.clone(), url.uses_tls()) == Some(true);
+        if is_repeated
+            && settings.access.get(endpoint).is_some_and(|known| known != url.access() || used_tls != url.uses_tls())
+        {
+            let must = "is listed twice with a different scheme, login or database; a server can be one broker only";
+            return Err(ConfigError::new("brokers", &endpoint.to_string(), must));
+        }
+        settings.access.insert(endpoint.clone(), url.access().clone());
+        Ok(())
     }
 
     /// Uses TLS for every broker, including discovered ones and those with a `redis://` URL. Announcements never turn TLS
@@ -107,13 +154,14 @@ impl Options {
 
     /// The equivalent [`Config`], if dropping the other settings would not change what is connected to or how.
     pub(crate) fn into_plain(self) -> Result<Config, ConfigError> {
-        let has_keys = self.key_source().is_some();
+        let (has_keys, bootstraps) = (self.key_source().is_some(), self.bootstraps());
         let Self { mut config, settings } = self;
         let access = || config.brokers.iter().filter_map(|broker| settings.access.get(broker));
         let mut logins: Vec<_> = access().map(|access| access.credentials(config.credentials.as_ref())).collect();
         logins.extend(config.discovery.as_ref().map(|_| config.credentials.clone()));
         logins.dedup();
         let unsupported = [
+            ("FLOTA_BOOTSTRAP", bootstraps),
             ("TLS", settings.connection.uses_any_tls()),
             ("FLOTA_PASSWORD_FILE", settings.connection.password_file.is_some()),
             ("FLOTA_ANNOUNCE_KEY_FILE", has_keys),
@@ -135,14 +183,14 @@ impl Options {
     /// The options for a silent client that reads the settings of `replica`, with the URL of the broker `like`.
     pub(crate) fn for_replica(&self, like: &Endpoint, replica: &Endpoint) -> Self {
         let mut options = self.for_addresses(like, [replica.clone()].into()).tracing(false).metrics(false);
-        options.settings.connection.tls_brokers.extend(self.uses_tls(like).then(|| replica.clone()));
+        options.settings.connection.tls_by_url.insert(replica.clone(), self.uses_tls(like) || self.uses_tls(replica));
         (options.settings.accepts_replicas, options.config.announce) = (true, None);
         options
     }
 
     /// The options for contacting these addresses of the configured host `name`, and nothing else.
     pub(crate) fn for_addresses(&self, name: &Endpoint, addresses: Vec<Endpoint>) -> Self {
-        let mut options = self.clone();
+        let mut options = self.clone().bootstrap_from([]);
         let access = self.settings.access.get(name).cloned().unwrap_or_default();
         for address in &addresses {
             options.settings.access.insert(address.clone(), access.clone());

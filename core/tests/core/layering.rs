@@ -16,7 +16,7 @@ const LAYERS: &[&[&str]] = &[
     &["op"],
     &["call", "namespace"],
     &["list", "options"],
-    &["topic", "url"],
+    &["roster", "topic", "url"],
     &["access", "command", "send"],
     &["config", "key", "parse"],
     &["mutant", "name", "position", "reply", "router", "stats", "timers"],

@@ -1,9 +1,10 @@
 //! The roster: the brokers that belong to the fleet, and what each last held.
 //!
-//! Every broker stores a copy, and the newest entry of each store wins. A service reads it only to decide on a warning, so a
-//! stale roster cannot affect sends or consumers. Every step skips the brokers that fail.
+//! Every broker stores a copy, and the newest entry of each store wins. Every step skips the brokers that fail. The entries by
+//! which clients find brokers are in [`listings`].
 
 mod entry;
+mod listings;
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -18,6 +19,7 @@ use super::{Admin, Broker, KeySpace, lua, word, words};
 use crate::config::Endpoint;
 use crate::driver::client::{BrokerInfo, Error};
 use crate::key::ROSTER;
+use crate::roster::{Listing, MAX_MEMBERS, State};
 use crate::sync::Arc;
 
 /// How late an announcement may be.
@@ -91,7 +93,7 @@ impl Admin {
     pub async fn update_roster(&self, namespace: Option<&str>, entry: &RosterEntry) -> Result<(), Error> {
         let key = KeySpace { database: None, namespace: namespace.map(String::from) }.key(ROSTER);
         let now_ms = self.now_ms().await?;
-        self.edit_roster(&key, |roster| {
+        let written = self.edit_roster(&key, Some(&entry.address), |roster| {
             let known = roster.get(&entry.store_id);
             let is_overruled = entry.state.has_departed() && known.is_some_and(|it| it.counted_ms >= entry.counted_ms);
             let own = known.filter(|_| is_overruled).map_or_else(|| entry.clone(), |it| it.departed(entry.state, 0));
@@ -101,8 +103,29 @@ impl Admin {
                 other.address == entry.address && other.store_id != entry.store_id && is_empty
             };
             roster.entries().filter(is_replaced).map(|it| it.departed(RosterState::Left, now_ms)).chain([own]).collect()
-        })
-        .await
+        });
+        written.await.and(self.mirror_listings(&key, &entry.address).await)
+    }
+
+    /// Adds a broker that has no announcer to the [roster](Self::roster), so that clients with
+    /// [bootstrap addresses](crate::options::Options::bootstrap) use it. It leaves with a [drain](Self::drain).
+    ///
+    /// This client must be connected to the fleet and to the broker, for example by having it in
+    /// [`Config::brokers`](crate::config::Config::brokers).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSuchBroker`] if the broker is not available, when a broker refuses the change, and when the roster is full or
+    /// is signed with a key that this client lacks.
+    pub async fn add_to_roster(&self, address: &Endpoint) -> Result<(), Error> {
+        let snapshot = self.snapshot().await?;
+        let broker = snapshot.brokers.iter().find(|broker| broker.address == *address && broker.state.was_read());
+        let found = broker.and_then(|broker| Some((broker.store_id.as_ref()?, broker.counts.unprocessed)));
+        let (store_id, unprocessed) = found.ok_or_else(|| Error::NoSuchBroker(address.clone()))?;
+        let is_announced = |it: &&Listing| it.state() == State::Up && it.store().is_some();
+        self.edit_listing(address, |known| known.filter(is_announced).is_none().then_some(State::Up)).await?;
+        let entry = RosterEntry { unprocessed, ..RosterEntry::new(store_id, address.clone(), snapshot.taken_ms) };
+        self.update_roster(self.client.namespace(), &entry).await
     }
 
     /// Removes the missing brokers at `address` from the [roster](Self::roster). Returns `false` if there is none. A broker that
@@ -117,26 +140,29 @@ impl Admin {
             Ok(_) | Err(Error::NoSuchBroker(_)) => None,
             Err(error) => return Err(error),
         };
+        let is_missing = |it: &&Listing| kept.is_none() && it.state() != State::Left;
+        let old = self.edit_listing(address, |known| known.filter(is_missing).map(|_| State::Left)).await?;
         let (now_ms, mut was_listed) = (self.now_ms().await?, false);
         let is_removed = |it: &&RosterEntry| {
             it.address == *address && !it.state.has_departed() && kept.as_ref() != Some(&it.store_id)
         };
-        self.edit_roster(&self.own_roster(), |roster| {
+        self.edit_roster(&self.own_roster(), None, |roster| {
             was_listed = roster.entries().any(|entry| is_removed(&entry));
             roster.entries().filter(is_removed).map(|entry| entry.departed(RosterState::Left, now_ms)).collect()
         })
         .await?;
-        Ok(was_listed)
+        Ok(was_listed || old.is_some_and(|state| !state.has_departed()))
     }
 
     /// Records that a drain has emptied a broker, or that it no longer has.
     pub(super) async fn set_drained(&self, broker: &Broker, is_drained: bool) -> Result<(), Error> {
+        self.list_as_drained(&broker.info.address, is_drained).await;
         let (store, now_ms) = (broker.store().await?, self.now_ms().await?);
         let (new, state) = (
             RosterEntry::new(store, broker.info.address.clone(), 0),
             if is_drained { RosterState::Drained } else { RosterState::Left },
         );
-        self.edit_roster(&self.own_roster(), |roster| {
+        self.edit_roster(&self.own_roster(), None, |roster| {
             let known = roster.get(&new.store_id).unwrap_or(&new);
             let entry = RosterEntry { address: new.address.clone(), ..known.departed(state, now_ms) };
             (is_drained || known.state == RosterState::Drained).then_some(entry).into_iter().collect()
@@ -147,7 +173,7 @@ impl Admin {
     /// The discovered brokers that have gone without a drain, and may return with jobs.
     pub(super) async fn vanished(&self) -> Result<Vec<Endpoint>, Error> {
         let shared = self.client.admin_shared();
-        if shared.options.config().discovery.is_none() {
+        if !shared.options.finds_brokers() {
             return Ok(Vec::new());
         }
         let (now, stores) = (self.client.now().await?, self.client.view().stores.lock().clone());
@@ -173,16 +199,30 @@ impl Admin {
         copies.iter().flatten().flat_map(Roster::entries).cloned().collect()
     }
 
-    /// Merges the brokers' copies, adds the entries that `edit` returns, and writes the differences.
-    async fn edit_roster(&self, key: &str, edit: impl FnOnce(&Roster) -> Vec<RosterEntry>) -> Result<(), Error> {
+    /// Merges the brokers' copies, adds the entries that `edit` returns, and writes the differences. `own` is the address of
+    /// the caller's broker.
+    async fn edit_roster(
+        &self,
+        key: &str,
+        own: Option<&Endpoint>,
+        edit: impl FnOnce(&Roster) -> Vec<RosterEntry>,
+    ) -> Result<(), Error> {
         let brokers = self.ready_in(&self.client.fleet());
         let run = async |broker: &Broker, changes: Vec<[String; 2]>| {
             let args = [word(key)].into_iter().chain(changes.into_iter().flatten().map(Into::into));
             broker.read(lua(include_str!("scripts/roster.lua"), &[], args), Roster::parse).await
         };
         let copies = join_all(brokers.iter().map(|broker| run(broker, Vec::new())).collect()).await;
-        let mut merged: Roster = copies.iter().flatten().flat_map(Roster::entries).cloned().collect();
-        edit(&merged).into_iter().for_each(|entry| merged.insert(entry));
+        let all: Roster = copies.iter().flatten().flat_map(Roster::entries).cloned().collect();
+        let is_trusted = |broker: &Broker| broker.is_trusted() || own == Some(&broker.info.address);
+        let trusted = brokers.iter().zip(&copies).filter(|(broker, _)| is_trusted(broker)).flat_map(|(_, copy)| copy);
+        let trusted: Roster = trusted.flat_map(Roster::entries).cloned().collect();
+        let is_vouched_for = |it: &&RosterEntry| {
+            trusted.get(&it.store_id).is_some_and(|known| known.address == it.address && !known.state.has_departed())
+        };
+        let members = all.entries().filter(is_vouched_for).take(MAX_MEMBERS);
+        let departed = all.entries().filter(|entry| entry.state.has_departed());
+        let merged: Roster = members.chain(departed).cloned().chain(edit(&all)).collect();
         let write = async |(broker, copy): (&Broker, Result<Roster, Error>)| match merged.changes_for(&copy?) {
             changes if changes.is_empty() => Ok(()),
             changes => run(broker, changes).await.map(drop),
@@ -200,6 +240,13 @@ impl Admin {
 }
 
 impl Broker {
+    /// Whether the members in this broker's copy may be copied to others. Clients send their password to those, so an unsigned
+    /// announcement is not enough.
+    fn is_trusted(&self) -> bool {
+        let has_keys = self.admin.client.admin_shared().options.key_source().is_some();
+        self.info.is_static || self.info.announcements == 0 || has_keys
+    }
+
     pub(super) async fn roster(&self) -> Result<Roster, Error> {
         self.read(words(["HGETALL", ROSTER]), Roster::parse).await
     }

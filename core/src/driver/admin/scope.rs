@@ -129,19 +129,21 @@ impl Admin {
 
     /// Waits briefly for the members of a client that has just started. Succeeds if there are none.
     pub(super) async fn wait_for_members(&self) -> Result<(), Error> {
-        self.wait(DISCOVERY.min(self.client.admin_shared().send_init), |fleet| !fleet.is_empty()).await?;
+        let shared = self.client.admin_shared();
+        let limit = if shared.options.bootstraps() { DISCOVERY.saturating_add(shared.connect) } else { DISCOVERY };
+        self.wait(limit.min(shared.send_init), |fleet| !fleet.is_empty()).await?;
         self.wait_for_others().await
     }
 
     async fn wait_for_others(&self) -> Result<(), Error> {
         let shared = self.client.admin_shared();
-        let first_announced = self.client.fleet().iter().filter(|info| !info.is_static).map(|info| info.joined).min();
-        if let Some(joined) = first_announced {
+        let is_announced = |info: &&BrokerInfo| !info.is_static && shared.options.config().discovery.is_some();
+        if let Some(joined) = self.client.fleet().iter().filter(is_announced).map(|info| info.joined).min() {
             let listened = self.client.inspect().await?.at.since(joined);
             self.wait(DISCOVERY.min(shared.send_init).saturating_sub(listened), |_| false).await?;
-            if !shared.has_awaited_roster.load(Ordering::Relaxed) {
-                self.wait_for_roster(shared.send_init).await?;
-            }
+        }
+        if !shared.has_awaited_roster.load(Ordering::Relaxed) {
+            self.wait_for_roster(shared.send_init).await?;
         }
         let is_known = |info: &BrokerInfo| info.ready || info.leaving || info.unready.is_some();
         self.wait(shared.connect.min(shared.send_init), |fleet| fleet.iter().all(is_known)).await.map(drop)
@@ -165,6 +167,12 @@ impl Admin {
     /// Waits for the fleet and returns the ready broker with this address.
     pub(super) async fn broker_at(&self, address: &Endpoint) -> Result<Broker, Error> {
         self.wait_for_fleet().await?;
+        let shared = self.client.admin_shared();
+        if shared.options.bootstraps() {
+            // A lost or drained broker joins only after it has answered.
+            let is_tried = |info: &BrokerInfo| info.address == *address && (info.ready || info.unready.is_some());
+            self.wait(shared.connect, |fleet| fleet.iter().any(is_tried)).await?;
+        }
         let found = self.ready_in(&self.client.fleet()).into_iter().find(|broker| broker.info.address == *address);
         found.ok_or_else(|| Error::NoSuchBroker(address.clone()))
     }

@@ -80,7 +80,8 @@ impl RecordBrokers {
         }
         if !self.is_known(now) {
             let is_connecting = engine.fleet().any(|of| !of.ready && !of.leaving && of.unready.is_none());
-            let first_announced = engine.fleet().filter(|of| !of.is_static).map(|of| of.joined).min();
+            let first_announced =
+                engine.fleet().filter(|of| !of.is_static && of.announcements > 0).map(|of| of.joined).min();
             self.known_at = (!is_connecting && !self.stores.is_empty())
                 .then(|| first_announced.map_or(now, |joined| joined + DISCOVERY));
         }

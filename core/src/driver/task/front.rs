@@ -369,8 +369,7 @@ impl Front {
             Event::Partition(change) => self.emit(engine, now, &FleetEvent::Partition((*change).into())),
             Event::Unsubscribed { sub } => self.unsubscribed(sub, now.mono),
             Event::Broker(change) => {
-                self.fleet_changed = true;
-                self.gates.iter_mut().for_each(|gates| gates.on_fleet_changed(engine, now.mono));
+                self.on_fleet_changed(engine, now.mono);
                 self.emit(engine, now, &FleetEvent::Broker((*change).into()));
             }
             Event::Listening { listener } => {
@@ -400,8 +399,16 @@ impl Front {
         }
     }
 
-    /// Passes on the engine's diagnostics.
+    fn on_fleet_changed(&mut self, engine: &Engine, now: Mono) {
+        self.fleet_changed = true;
+        self.gates.iter_mut().for_each(|gates| gates.on_fleet_changed(engine, now));
+    }
+
+    /// Passes on the engine's diagnostics, and the changes of the fleet that have no event.
     pub(crate) fn report(&mut self, engine: &mut Engine) {
+        if engine.take_silent_change() {
+            self.on_fleet_changed(engine, engine.last_input());
+        }
         while let Some(diagnostic) = engine.poll_diagnostic() {
             self.reporter.report(&diagnostic);
         }

@@ -45,8 +45,8 @@ impl KeyFile {
         Ok(Some(Box::new(Self { file, next: Mono::default(), problem: None })))
     }
 
-    /// Gives the engine the new keys if the file has changed. This needs no timer: keys matter only when a datagram arrives
-    /// or an announcement is due, and both wake the driver.
+    /// Gives the engine the new keys if the file has changed. This needs no timer: keys matter only when a datagram or a roster
+    /// arrives or an announcement is due, and each wakes the driver.
     pub(super) fn poll(&mut self, engine: &mut Engine, now: Mono) {
         if now < self.next {
             return;

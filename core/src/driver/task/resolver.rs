@@ -75,9 +75,11 @@ enum Step<N: Net> {
 }
 
 impl<N: Net> Resolver<N> {
-    /// None if no broker is configured by name.
+    /// None if no broker or bootstrap address is a host name.
     pub(crate) fn new(options: &Options, seed: Seed, now: Mono) -> Option<Box<Self>> {
-        let names = options.config().brokers.iter().filter(|broker| matches!(broker, Endpoint::Name(..)));
+        let brokers = &options.config().brokers;
+        let seeds = options.bootstrap_addresses().iter().filter(|seed| !brokers.contains(seed));
+        let names = brokers.iter().chain(seeds).filter(|broker| matches!(broker, Endpoint::Name(..)));
         let names: Vec<_> = names.map(|name| Name::new(name.clone(), now)).collect();
         (!names.is_empty()).then(|| {
             let (rng, hold_until) = (Rng::new(seed, Purpose::Census), now + options.config().timing.connect);
@@ -215,6 +217,9 @@ impl<N: Net> Name<N> {
             self.error = result.as_ref().err().cloned();
             self.report(engine);
             let to_count = self.on_listed(result.unwrap_or_default(), config, now.mono);
+            if !config.brokers.contains(&self.endpoint) {
+                engine.handle_resolved(now, &self.endpoint, &self.listed);
+            }
             match to_count.and_then(|addresses| Census::new(options, &self.endpoint, addresses, rng, now)) {
                 Some(census) => self.step = Step::Census(Box::new(census)),
                 None => self.finish(engine, now),
@@ -236,8 +241,8 @@ impl<N: Net> Name<N> {
             return None;
         }
         let before = core::mem::replace(&mut self.listed, listed.clone());
-        // An announcer speaks for exactly one server, so its name is never expanded.
-        if config.announce.is_some() {
+        // An announcer speaks for exactly one server, so its name is never expanded. Nor is a bootstrap address a broker.
+        if config.announce.is_some() || !config.brokers.contains(&self.endpoint) {
             return None;
         }
         if !self.expanded && config.placement != Placement::Strict {

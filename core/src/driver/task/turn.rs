@@ -129,14 +129,15 @@ impl<N: Net> Driver<N> {
     ) -> Result<(Self, Client), ConfigError> {
         let mut options = options.into();
         let password = PasswordFile::open(&mut options)?;
-        let key_file = KeyFile::open(&mut options)?;
+        // The client keeps the path of the key file, so that it signs roster entries with the current keys.
         let mut client = Client::new(&options, seed);
+        let key_file = KeyFile::open(&mut options)?;
         client.has_threads = net.has_threads();
         let dialler = Dialler::new(net, &options, &client)?;
         let front = Front::new(&client, &options);
         let now = dialler.net.now();
         let resolver = Resolver::new(&options, seed, now.mono);
-        let is_discovered = options.config().discovery.is_some();
+        let is_discovered = options.finds_brokers();
         let mut engine = Engine::with_options(options, incarnation, seed, now)?;
         if is_discovered {
             // Discovery finds the brokers in the same order in every process.
@@ -272,10 +273,10 @@ impl<N: Net> Driver<N> {
     }
 
     fn receive_announcements(&mut self, now: Now, late: bool) -> bool {
-        let Some(udp) = &mut self.udp else { return false };
         if let Some(file) = &mut self.key_file {
             file.poll(&mut self.engine, now.mono);
         }
+        let Some(udp) = &mut self.udp else { return false };
         if late {
             // Timeouts are about to run, so read the socket even if it was not woken.
             udp.receive(&mut self.engine, now)

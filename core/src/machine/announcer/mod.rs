@@ -81,9 +81,13 @@ impl Announcer {
     }
 
     /// The destinations, while the broker is announced as `up`.
-    #[cfg(feature = "std")]
     pub(crate) fn announced_to(&self) -> Option<&[SocketAddr]> {
         self.up.then_some(&self.what.to)
+    }
+
+    /// The advertised address.
+    pub(crate) fn address(&self) -> &Endpoint {
+        &self.what.advertise
     }
 
     pub(crate) fn set_keys(&mut self, keys: Keys) {

@@ -33,11 +33,11 @@ impl Fleet {
             within("fleet", what, location.guids.len(), limits.guids_per_address as usize)?;
         }
         for member in members() {
-            let dynamic = member.cold.alternatives.iter().filter(|location| !location.configured).count();
+            let dynamic = member.cold.alternatives.iter().filter(|location| !location.is_pinned()).count();
             let what = format!("alternatives of {}", member.address());
             // When an alternative is tried, the configured address takes its slot, so a static member may have one
             // extra.
-            within("fleet", what, dynamic, limits.alternatives as usize + usize::from(member.is_static()))?;
+            within("fleet", what, dynamic, limits.alternatives as usize + usize::from(member.is_pinned()))?;
         }
         Ok(())
     }

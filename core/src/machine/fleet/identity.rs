@@ -78,6 +78,11 @@ impl Fleet {
         true
     }
 
+    #[cfg(feature = "std")]
+    pub(crate) fn take_silent_change(&mut self) -> bool {
+        core::mem::take(&mut self.has_silent_change)
+    }
+
     /// Merges two members without run ids that were proved to be one server.
     pub(crate) fn on_same_server(&mut self, one: BrokerId, other: BrokerId, cx: &mut Cx<'_>) {
         let join_order = |id| {
@@ -112,6 +117,7 @@ impl Fleet {
             report_change(broker, member, BrokerChange::Restarted, cx);
         }
         // A departed member is only read from. It is reported as ready when it rejoins.
+        self.has_silent_change |= !was_ready && member.is_leaving();
         if !was_ready && !member.is_leaving() {
             report_change(broker, member, BrokerChange::Ready, cx);
         }
@@ -169,7 +175,7 @@ impl Fleet {
         loop {
             let Some(member) = self.members.get_mut(broker) else { return };
             let surplus = member.cold.alternatives.len() > cx.config.limits.alternatives as usize;
-            let dynamic = member.cold.alternatives.iter().enumerate().filter(|(_, location)| !location.configured);
+            let dynamic = member.cold.alternatives.iter().enumerate().filter(|(_, location)| !location.is_pinned());
             let Some((index, _)) = dynamic.min_by_key(|(_, location)| location.end()).filter(|_| surplus) else {
                 return;
             };
@@ -266,8 +272,8 @@ fn may_split(location: &Location, now: Mono) -> bool {
     is_unverified(location) && now >= location.merged_until
 }
 
-/// Whether the address is not configured and no connection there has identified the server since its newest
+/// Whether the address is not pinned and no connection there has identified the server since its newest
 /// announcer began. Another server may have taken the address.
 fn is_unverified(location: &Location) -> bool {
-    !location.verified && !location.configured
+    !location.verified && !location.is_pinned()
 }

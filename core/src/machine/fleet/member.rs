@@ -79,6 +79,8 @@ pub(super) struct Location {
     /// A configured address needs no announcements and ignores `down`: the configuration is trusted more than an
     /// unsigned datagram.
     pub(super) configured: bool,
+    /// The roster lists the address, which has the same effect.
+    listed: bool,
     /// The address was proved to be the member's server, possibly without a run id, and has had no new announcer since.
     pub(super) verified: bool,
     /// A new announcer does not undo a merge before this time.
@@ -87,6 +89,13 @@ pub(super) struct Location {
     pub(super) run: Option<Arc<str>>,
     /// The logical time of the last switch to this address, or 0 if there was none.
     pub(super) tried: u64,
+}
+
+/// What keeps an address in the fleet without announcements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    Configuration,
+    Roster,
 }
 
 /// One GUID at one address.
@@ -115,6 +124,7 @@ impl Location {
         Self {
             address,
             configured,
+            listed: false,
             verified: false,
             merged_until: Mono(0),
             guids: SmallVec::new(),
@@ -123,8 +133,18 @@ impl Location {
         }
     }
 
+    /// Whether some [`Source`] keeps the address in the fleet.
+    pub(super) fn is_pinned(&self) -> bool {
+        self.configured || self.listed
+    }
+
+    /// Sets whether `source` keeps the address in the fleet. Returns whether it did so before.
+    pub(super) fn set_pinned(&mut self, source: Source, is_pinned: bool) -> bool {
+        core::mem::replace(if source == Source::Roster { &mut self.listed } else { &mut self.configured }, is_pinned)
+    }
+
     pub(super) fn is_alive(&self) -> bool {
-        self.configured || !self.guids.is_empty()
+        self.is_pinned() || !self.guids.is_empty()
     }
 
     pub(super) fn newest(&self) -> Option<Guid> {
@@ -156,7 +176,7 @@ impl Location {
 
     /// When the last GUID of this address expires.
     pub(super) fn end(&self) -> Mono {
-        if self.configured {
+        if self.is_pinned() {
             return Mono::NEVER;
         }
         self.guids.iter().map(|record| record.deadline).max().unwrap_or_default()
@@ -176,6 +196,10 @@ impl Member {
     /// Whether the member is configured and therefore never expires.
     pub(crate) fn is_static(&self) -> bool {
         self.locations().any(|location| location.configured)
+    }
+
+    pub(super) fn is_pinned(&self) -> bool {
+        self.locations().any(Location::is_pinned)
     }
 
     /// Whether the member has departed and therefore receives no sends.

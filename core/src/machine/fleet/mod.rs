@@ -1,4 +1,4 @@
-//! Fleet membership, driven by announcements, configuration and timeouts.
+//! Fleet membership, driven by announcements, configuration, the roster and timeouts.
 //!
 //! A member is one broker, that is, one server process. It is identified by its address until a handshake has read its
 //! run id. Each address has one GUID per announcer, and each GUID has its own deadline. An address stays alive while
@@ -26,7 +26,7 @@ use crate::time::Mono;
 
 use admission::{Reports, Sources};
 use index::{AddressKey, HashKey, Index};
-use member::{ColdFields, GuidRecord, Location, Removed, State, Step};
+use member::{ColdFields, GuidRecord, Location, Removed, Source, State, Step};
 use verifier::{Received, Verifier};
 
 pub(crate) use member::Member;
@@ -38,6 +38,7 @@ mod identity;
 mod index;
 mod member;
 mod names;
+mod pinned;
 mod spare;
 #[cfg(test)]
 mod tests;
@@ -55,6 +56,9 @@ pub(crate) struct Fleet {
     verifier: Option<Box<Verifier>>,
     /// A logical clock that orders events with the same timestamp.
     sequence: u64,
+    has_started: bool,
+    /// A departed member has become ready, which causes no event.
+    has_silent_change: bool,
 }
 
 impl Fleet {
@@ -69,13 +73,19 @@ impl Fleet {
             reports: Reports::new(),
             verifier: None,
             sequence: 0,
+            has_started: false,
+            has_silent_change: false,
         }
     }
 
-    /// Adds the configured brokers. They never expire, regardless of announcements.
+    /// Adds the configured brokers, the first time that it is called. They never expire, regardless of announcements.
     pub(crate) fn start(&mut self, cx: &mut Cx<'_>) {
+        if core::mem::replace(&mut self.has_started, true) {
+            return;
+        }
         for address in &cx.config.brokers {
-            if self.index.by_address(address.into(), &self.members).is_none() {
+            // The limit on the fleet's size does not apply to these.
+            if !self.pin(address, Source::Configuration, cx) {
                 self.join(Location::new(address.clone(), true), cx);
             }
         }
@@ -268,14 +278,14 @@ impl Fleet {
         let Some(broker) = self.index.by_address(address, &self.members) else { return };
         let Some(member) = self.members.get_mut(broker) else { return };
         let in_use = AddressKey::from(&member.location.address) == address;
-        let is_static = member.is_static();
+        let is_pinned = member.is_pinned();
         let Some(location) = member.location_mut(address) else { return };
         // An unsigned datagram cannot remove a configured address.
         let is_newest = location.newest() == Some(announcement.guid) || cx.mutant(Mutant::DownOfAnyone);
         if location.configured || !is_newest || cx.mutant(Mutant::DownIgnored) {
             return;
         }
-        if in_use && !is_static {
+        if in_use && !is_pinned {
             return self.depart(broker, BrokerChange::Withdrawn, cx);
         }
         let mut removed =
@@ -389,7 +399,7 @@ impl Fleet {
             replica: None,
             has_withdrawn: false,
         };
-        let announcements = u64::from(!location.configured);
+        let announcements = u64::from(!location.is_pinned());
         let broker = self.members.insert_with(|broker| Member {
             armed: Mono::NEVER,
             last_up: now,

@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use super::Fleet;
-use super::member::{Location, Removed, State};
+use super::member::Source;
 use crate::config::{Endpoint, Placement};
 use crate::diagnostic::Diagnostic;
-use crate::effect::{Cx, Effect};
+use crate::effect::Cx;
 use crate::output::BrokerChange;
 
 /// The addresses of each expanded name.
@@ -39,7 +39,7 @@ impl Fleet {
             );
         }
         let Addresses { listed: before, mut departed, limit_reported } = before.unwrap_or_default();
-        let left_out = listed.iter().filter(|address| !self.configure(address, cx)).count();
+        let left_out = listed.iter().filter(|address| !self.pin(address, Source::Configuration, cx)).count();
         if left_out > 0 && !limit_reported {
             let message = format!(
                 "{left_out} of the name's addresses are not used: the fleet is limited to {} brokers",
@@ -51,11 +51,11 @@ impl Fleet {
                     .with_remedy("raise Limits::brokers"),
             );
         }
-        self.unconfigure(name, cx);
+        self.unpin(name, Source::Configuration, BrokerChange::Withdrawn, cx);
         for address in before.into_iter().filter(|address| !listed.contains(address)) {
             let is_listed_elsewhere = self.names.0.values().any(|other| other.listed.contains(&address));
             if !is_listed_elsewhere && !cx.config.brokers.contains(&address) {
-                self.unconfigure(&address, cx);
+                self.unpin(&address, Source::Configuration, BrokerChange::Withdrawn, cx);
                 departed.push(address);
             }
         }
@@ -68,47 +68,5 @@ impl Fleet {
     pub(crate) fn configured_name(&self, address: &Endpoint) -> Option<&Endpoint> {
         let has_it = |of: &Addresses| of.listed.contains(address) || of.departed.contains(address);
         self.names.0.iter().find_map(|(name, addresses)| has_it(addresses).then_some(name))
-    }
-
-    /// Makes an address a member that does not expire. Returns false if the fleet is full.
-    fn configure(&mut self, address: &Endpoint, cx: &mut Cx<'_>) -> bool {
-        let Some(broker) = self.index.by_address(address.into(), &self.members) else {
-            let has_room = self.members.len() < cx.config.limits.brokers as usize;
-            if has_room {
-                self.join(Location::new(address.clone(), true), cx);
-            }
-            return has_room;
-        };
-        let Some(member) = self.members.get_mut(broker) else { return false };
-        if let Some(location) = member.location_mut(address.into()) {
-            location.configured = true;
-        }
-        if member.state == State::Leaving {
-            self.rejoin(broker, cx);
-            cx.effect(Effect::RedialEarly(broker));
-        }
-        true
-    }
-
-    /// Removes a configured address, unless it is also announced.
-    fn unconfigure(&mut self, address: &Endpoint, cx: &mut Cx<'_>) {
-        let Some(broker) = self.index.by_address(address.into(), &self.members) else { return };
-        let Some(member) = self.members.get_mut(broker) else { return };
-        let Some(location) = member.location_mut(address.into()).filter(|location| location.configured) else { return };
-        location.configured = false;
-        if member.locations().any(Location::is_alive) {
-            let mut removed = Removed::default();
-            member.drop_dead_alternatives(&mut removed);
-            self.unindex(broker, &removed);
-            self.drop_surplus_alternatives(broker, cx);
-            return self.advance(broker, cx);
-        }
-        // A connected name is later merged with its server's address. Strict placement hashes the address under which a
-        // member joined, so in that mode the name must be removed now.
-        let is_obsolete = !member.ready || cx.config.placement == Placement::Strict;
-        self.depart(broker, BrokerChange::Withdrawn, cx);
-        if is_obsolete && matches!(address, Endpoint::Name(..)) {
-            cx.effect(Effect::Forget(broker));
-        }
     }
 }

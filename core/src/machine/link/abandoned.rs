@@ -37,7 +37,7 @@ impl Link {
         let run_id = match conn.role {
             Role::Command => &self.facts.run_id,
             Role::Reader(sub) if sub.replicas().is_some() || sub == SubId::CALLER => &conn.run,
-            Role::Reader(_) => return,
+            Role::Reader(_) | Role::Visit => return,
         };
         let Some(client) = conn.client else { return };
         let lost = &mut self.abandoned.0;

@@ -15,7 +15,7 @@ impl Links {
     /// Checks that each connection has exactly one owner and consistent command counters.
     pub(crate) fn audit(&self) -> Result<(), String> {
         same("connections", "connections", self.conns.len(), self.conns.keys().count())?;
-        let mut owned: BTreeSet<ConnId> = BTreeSet::new();
+        let mut owned: BTreeSet<ConnId> = self.visits.keys().copied().collect();
         for (broker, link) in self.links.iter() {
             let command = link.command.map(|conn| (conn, Role::Command));
             let readers = link.readers.iter().filter_map(|r| Some((r.conn?, Role::Reader(r.sub))));

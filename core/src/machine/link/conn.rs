@@ -28,6 +28,8 @@ pub(crate) enum Role {
     Command,
     /// The blocking reads of one subscription.
     Reader(SubId),
+    /// A [visit](super::visit), which belongs to no broker.
+    Visit,
 }
 
 /// The progress of a connection's handshake. Each phase is named after the event that it waits for.

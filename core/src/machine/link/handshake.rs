@@ -62,6 +62,7 @@ impl Links {
             Own::Clock => self.on_clock(id, reply, cx.now.mono),
             Own::Ping => self.on_pong(id, reply, cx),
             Own::Identity => self.on_identity(id, reply, cx),
+            Own::Visit => self.on_visit_reply(id, reply, cx),
             Own::Lineage => self.on_lineage(id, reply, cx),
             Own::StoreAgain => self.on_store_again(id, reply, cx),
         }
@@ -104,12 +105,15 @@ impl Links {
     }
 
     pub(super) fn credentials(&self, id: ConnId, cx: &Cx<'_>) -> Option<Arc<Credentials>> {
-        self.links.get(self.conns.get(id)?.broker)?.access.credentials(cx.config.credentials.as_ref())
+        self.access_of(id)?.credentials(cx.config.credentials.as_ref())
     }
 
     /// `SELECT` has a round trip of its own: if it failed, pipelined commands would write to database 0.
     fn select_database(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
+        if conn.role == Role::Visit {
+            return self.on_visit_login(id, cx);
+        }
         conn.enter(Phase::ExpectFacts, cx.now.mono);
         let broker = conn.broker;
         match self.database(broker) {

@@ -68,6 +68,9 @@ impl Links {
 
     /// Handles a lost connection: orphans its unanswered commands and schedules the next dial.
     pub(super) fn lose(&mut self, id: ConnId, why: Unready, cx: &mut Cx<'_>) {
+        if let Some(visit) = self.visits.remove(&id) {
+            return self.lose_visit(id, visit, why, cx);
+        }
         let now = cx.now.mono;
         let timed_out = self.conns.get(id).filter(|_| why.reason == UnreadyReason::Timeout);
         let since = timed_out.map_or(now, |conn| conn.silent_since().min(now));
@@ -98,6 +101,7 @@ impl Links {
                 cx.timers.arm(link.timer, at);
                 cx.effect(Effect::Unready(broker, why));
             }
+            Role::Visit => unreachable!("a visit has no broker"),
             Role::Reader(sub) => {
                 let Some(reader) = link.readers.iter_mut().find(|reader| reader.sub == sub) else { return };
                 let at = now + reader.backoff.after_loss(pace, now, &cx.config.timing, &mut self.rng).min(most);

@@ -22,8 +22,10 @@ mod succession;
 #[cfg(test)]
 mod tests;
 mod verify;
+mod visit;
 mod wake;
 
+use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -55,6 +57,7 @@ const POLL: Duration = Duration::from_secs(1);
 pub(crate) struct Links {
     conns: Slab<ConnId, Conn>,
     links: Table<BrokerId, Link>,
+    visits: BTreeMap<ConnId, visit::Visit>,
     rng: Rng,
     client_name: Arc<str>,
     namespace: Option<Namespace>,
@@ -135,6 +138,7 @@ impl Links {
         Self {
             conns: Slab::new(),
             links: Table::default(),
+            visits: BTreeMap::new(),
             rng: Rng::new(seed, Purpose::Backoff),
             client_name,
             namespace: None,
@@ -465,6 +469,7 @@ impl Links {
         let conn = self.conns.insert_with(|id| Conn::new(broker, role, cx.timers.register(Timer::Conn(id)), now));
         match role {
             Role::Command => link.command = Some(conn),
+            Role::Visit => unreachable!("a visit has no broker"),
             Role::Reader(sub) => {
                 if let Some(reader) = link.readers.iter_mut().find(|reader| reader.sub == sub) {
                     reader.conn = Some(conn);
@@ -495,7 +500,9 @@ impl Links {
         let first = conn.unanswered() == 0;
         conn.push(&command, route, cx.now.mono);
         // After the push, so that a script that is sent again after `NOSCRIPT` is not prefixed twice.
-        if let Some(namespace) = &mut self.namespace {
+        if let Some(namespace) = &mut self.namespace
+            && !matches!(route, Route::Roster(_) | Route::Own(Own::Visit))
+        {
             conn.expect_names(namespace.add_prefix(&mut command));
         }
         redirect(&mut command, self.namespace.as_ref().map_or(0, Namespace::len));
@@ -556,7 +563,7 @@ impl Links {
     fn name_of(&self, id: ConnId) -> Arc<str> {
         let reader = self.conns.get(id).and_then(|conn| match conn.role {
             Role::Reader(sub) => self.reader(conn.broker, sub),
-            Role::Command => None,
+            Role::Command | Role::Visit => None,
         });
         reader.map_or(&self.client_name, |reader| &reader.name).clone()
     }

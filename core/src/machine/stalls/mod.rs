@@ -28,6 +28,8 @@ const STABLE: Duration = Duration::from_secs(1);
 pub(crate) enum Activity {
     /// Finding any broker.
     Discover,
+    /// Finding, following or joining the fleet through the roster.
+    Bootstrap,
     /// All use of a broker.
     Connect(BrokerId),
     /// Storing messages on a broker.
@@ -285,6 +287,7 @@ impl Stall {
         let seconds = self.ended.filter(|_| self.reported)?.since(self.failure.since).as_secs();
         let state = match activity {
             Activity::Discover => "a broker was found",
+            Activity::Bootstrap => "the roster can be used",
             Activity::Connect(_) if self.failure.warning.code() == OUT_OF_DESCRIPTORS => "the broker is connected",
             Activity::Connect(_) => "the broker is available again",
             Activity::Store(_) => "the broker accepts messages again",
@@ -304,7 +307,7 @@ impl Activity {
             Self::Connect(broker) | Self::Store(broker) | Self::Read(broker, _) | Self::Replicate(broker, _) => {
                 Some(broker)
             }
-            Self::Discover | Self::Announce(_) => None,
+            Self::Discover | Self::Bootstrap | Self::Announce(_) => None,
         }
     }
 }

@@ -74,7 +74,7 @@ pub(in crate::driver::admin) fn configured_user(options: &Options) -> Option<Str
     let config = options.config();
     let fleet = config.credentials.as_ref();
     let own = |broker| options.settings().access.get(broker).cloned().unwrap_or_default().credentials(fleet);
-    let logins = config.brokers.iter().map(own).chain(config.discovery.as_ref().map(|_| fleet.cloned()));
+    let logins = config.brokers.iter().map(own).chain(options.finds_brokers().then(|| fleet.cloned()));
     let user = |name: Option<&str>| String::from(name.filter(|name| !name.is_empty()).unwrap_or("default"));
     let mut users: BTreeSet<String> =
         logins.map(|login| user(login.as_ref().map(|login| login.user.as_str()))).collect();

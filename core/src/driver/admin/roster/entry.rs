@@ -141,7 +141,7 @@ impl Roster {
         self.0.values()
     }
 
-    pub(super) fn insert(&mut self, entry: RosterEntry) {
+    fn insert(&mut self, entry: RosterEntry) {
         if self.get(&entry.store_id).is_none_or(|known| known.counted_ms <= entry.counted_ms) {
             self.0.insert(entry.store_id.clone(), entry);
         }

@@ -1,0 +1,119 @@
+//! An operator's changes to the [listings](crate::roster), which work however the client has found its brokers.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::announce::Keys;
+use crate::config::Endpoint;
+use crate::diagnostic::Diagnostic;
+use crate::driver::admin::scope::{join_all, unless_refused};
+use crate::driver::admin::{Admin, Broker};
+use crate::driver::client::Error;
+use crate::key::ROSTER;
+use crate::op::{OpError, Refused};
+use crate::options::KeySource;
+use crate::reply::ErrorReply;
+use crate::roster::{Listing, MAX_MEMBERS, Membership, RosterCopy, Rules, State};
+
+impl Admin {
+    /// Gives `address` the state that `decide` returns for its newest listing, which may be one that clients refuse. Returns the
+    /// state that it has replaced.
+    pub(super) async fn edit_listing(
+        &self,
+        address: &Endpoint,
+        decide: impl FnOnce(Option<&Listing>) -> Option<State>,
+    ) -> Result<Option<State>, Error> {
+        let (brokers, now_ms) = (self.ready_in(&self.client.fleet()), self.now_ms().await?);
+        let copies = join_all(brokers.iter().map(Broker::listings).collect()).await;
+        let stored = || copies.iter().flatten().flat_map(|(_, copy)| copy.listings());
+        let known = stored().filter(|listing| listing.address() == address).max();
+        let Some((state, broker)) = decide(known).zip(brokers.first()) else { return Ok(None) };
+        let mut rules = self.rules().map_err(|why| broker.refused(&why))?;
+        if let Some(known) = known.filter(|known| state != State::Up || known.state() == State::Drained) {
+            rules.name = Some(known.name().into());
+        }
+        let signed = || stored().filter(|it| it.is_signed() && it.state() == State::Up);
+        if signed().next().is_some() && !signed().any(|it| rules.keys.as_ref().is_some_and(|keys| it.signers(keys) > 0))
+        {
+            return Err(broker.refused("the roster is signed; pass its key with --announce-key-file"));
+        }
+        let mut membership = Membership::new(rules);
+        for (_, copy) in brokers.iter().zip(&copies).filter(|(it, _)| it.is_trusted()).flat_map(|(_, copy)| copy) {
+            membership.merge(copy, now_ms);
+        }
+        membership.set(address, state, None, known.map_or(0, Listing::version).max(now_ms));
+        if membership.members() > MAX_MEMBERS {
+            return Err(broker.refused("the roster is full; remove dead brokers with `flota roster remove`"));
+        }
+        let replaced = known.map(Listing::state);
+        let write = async |(broker, copy): (&Broker, Result<(String, RosterCopy), Error>)| {
+            let (key, copy) = copy?;
+            broker.repair(&membership, &key, &copy).await
+        };
+        join_all(brokers.iter().zip(copies).map(write).collect()).await.into_iter().collect::<Result<Vec<()>, _>>()?;
+        Ok(replaced)
+    }
+
+    /// Takes a drained broker without an announcer out of the fleet, or returns it. An announcer withdraws its own broker.
+    pub(super) async fn list_as_drained(&self, address: &Endpoint, is_drained: bool) {
+        let decide = |known: Option<&Listing>| match (known.filter(|it| it.store().is_none())?.state(), is_drained) {
+            (State::Up | State::Lost, true) => Some(State::Drained),
+            (State::Drained, false) => Some(State::Up),
+            _ => None,
+        };
+        if let Err(error) = self.edit_listing(address, decide).await {
+            let message = format!("cannot change the broker's roster entry on every broker: {error}");
+            self.client.report(Diagnostic::warning("roster_not_written", message).with_broker(address.clone()));
+        }
+    }
+
+    /// Copies the listings on the broker at `address` to the namespace's roster at `key`, for the users whose ACL allows no
+    /// other key.
+    pub(super) async fn mirror_listings(&self, key: &str, address: &Endpoint) -> Result<(), Error> {
+        let is_wanted = key != ROSTER && self.client.admin_shared().options.bootstraps();
+        let broker =
+            self.ready_in(&self.client.fleet()).into_iter().find(|it| is_wanted && it.info.address == *address);
+        let Some(broker) = broker else { return Ok(()) };
+        let mut membership = Membership::new(self.rules().map_err(|why| broker.refused(&why))?);
+        let copy = broker.read(RosterCopy::read_by_script(key), RosterCopy::parse).await?;
+        membership.merge(&broker.listings().await?.1, 0);
+        broker.repair(&membership, key, &copy).await
+    }
+
+    /// Fails if the key file cannot be read.
+    fn rules(&self) -> Result<Rules, String> {
+        let options = &self.client.admin_shared().options;
+        let keys = options.settings().announce_keys.as_ref().map(|source| match source {
+            KeySource::Keys(keys) => Ok(keys.clone()),
+            KeySource::File(path) => Keys::from_file(path).map_err(|error| error.to_string()),
+        });
+        Ok(Rules { keys: keys.transpose()?, ..options.roster_rules() })
+    }
+}
+
+impl Broker {
+    /// The key and the contents of the roster that all namespaces share, or of the client's own if the ACL denies that one.
+    async fn listings(&self) -> Result<(String, RosterCopy), Error> {
+        let read = async |key: String| {
+            Ok((key.clone(), self.read(RosterCopy::read_by_script(&key), RosterCopy::parse).await?))
+        };
+        match unless_refused(read(ROSTER.into()).await)? {
+            Some(shared) => Ok(shared),
+            None => read(self.admin.own_roster()).await,
+        }
+    }
+
+    fn refused(&self, why: &str) -> Error {
+        Error::Op(OpError::Refused(
+            Refused { broker: self.info.address.clone(), error: ErrorReply::new(why.as_bytes()) }.into(),
+        ))
+    }
+
+    async fn repair(&self, membership: &Membership, key: &str, copy: &RosterCopy) -> Result<(), Error> {
+        match membership.repair(key, copy, membership.state(&self.info.address).is_some()) {
+            Some(command) => self.read(command, RosterCopy::parse).await.map(drop),
+            None => Ok(()),
+        }
+    }
+}

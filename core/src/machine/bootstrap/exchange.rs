@@ -1,0 +1,131 @@
+//! One exchange with a server: read its copy of the roster, merge it, and repair it.
+
+use alloc::boxed::Box;
+use alloc::format;
+
+use super::{Bootstrap, wall_ms};
+use crate::command::Command;
+use crate::config::Endpoint;
+use crate::effect::{Cx, Effect, RosterTag, Route};
+use crate::id::BrokerId;
+use crate::key::ROSTER;
+use crate::mutant::Mutant;
+use crate::output::{Unready, UnreadyReason};
+use crate::reply::{ErrorClass, ErrorReply, Reply};
+use crate::roster::{RosterCopy, State};
+
+/// The next command of an exchange, `None` at its end, or why it has failed.
+type Next = Result<Option<(RosterTag, Command)>, Unready>;
+
+impl Bootstrap {
+    pub(crate) fn on_poll_reply(&mut self, broker: BrokerId, tag: RosterTag, reply: &Reply, cx: &mut Cx<'_>) {
+        let address = self.polls.ready().find(|(ready, _)| *ready == broker).map(|(_, address)| address.clone());
+        let Some(address) = self.own.as_ref().and_then(|own| own.address().cloned()).or(address) else { return };
+        match self.on_reply(&address, tag, reply, cx) {
+            Ok(Some((tag, command))) => cx.effect(Effect::Command { broker, command, route: Route::Roster(tag) }),
+            end => self.polls.end(broker, end.map(drop)),
+        }
+    }
+
+    pub(crate) fn on_visited(&mut self, address: Endpoint, result: Result<Reply, Unready>, cx: &mut Cx<'_>) {
+        let Some(tag) = self.peers.get(&address).and_then(|peer| peer.visit()) else { return };
+        let next = result.and_then(|reply| self.on_reply(&address, tag, &reply, cx));
+        let Some(peer) = self.peers.get_mut(&address) else { return };
+        if let Ok(Some((tag, command))) = next {
+            peer.continue_visit(tag);
+            return cx.effect(Effect::Visit(Box::new((address, Some(command)))));
+        }
+        peer.end_visit(next.map(drop), cx.now.mono);
+        // The member's own connection may have succeeded while the visit was waiting.
+        if self.polls.ready().any(|(_, ready)| *ready == address) {
+            peer.on_answered();
+        }
+        self.review(&address, cx);
+        cx.effect(Effect::Visit(Box::new((address, None))));
+    }
+
+    pub(super) fn send_read(&self, broker: BrokerId, tag: RosterTag, cx: &mut Cx<'_>) {
+        let read = if let RosterTag::Digest { .. } = tag { RosterCopy::read_digest } else { RosterCopy::read };
+        cx.effect(Effect::Command { broker, command: read(self.key(tag.is_confined())), route: Route::Roster(tag) });
+    }
+
+    fn on_reply(&mut self, address: &Endpoint, tag: RosterTag, reply: &Reply, cx: &mut Cx<'_>) -> Next {
+        let (is_confined, may_confine) = (tag.is_confined(), self.confined_key.is_some() && !tag.is_confined());
+        match (tag, reply.error()) {
+            (RosterTag::Digest { .. }, _) => {
+                return Ok(self.polls.has_changed(reply.view().as_str()).then(|| self.read(is_confined)));
+            }
+            // A client that may not write, or has asked a replica, has learned the fleet all the same.
+            (RosterTag::Repair { .. }, Some(_)) if self.own.is_none() => return Ok(None),
+            (RosterTag::Read { .. }, Some(error)) if error.class() == ErrorClass::NoPerm && may_confine => {
+                self.polls.set_confined(true);
+                return Ok(Some(self.read(true)));
+            }
+            (_, Some(error)) => return Err(refused(self.key(is_confined), error)),
+            (_, None) => {}
+        }
+        let copy = RosterCopy::parse(reply).ok_or_else(|| failure("unexpected reply to a read of the roster"))?;
+        // Announcers without bootstrap addresses write only in the namespaces that are in use.
+        if copy.is_empty() && may_confine && self.own.is_none() && self.membership.listings().next().is_none() {
+            return Ok(Some(self.read(true)));
+        }
+        if !copy.is_empty() {
+            self.polls.set_confined(is_confined);
+        }
+        if self.membership.state(address) == Some(State::Drained) && copy.version_of(address).is_none() && !is_confined
+        {
+            // The server was wiped after its drain, and may serve another fleet now.
+            self.amend(address, State::Left, 0, cx);
+            return Err(failure("the server has left the fleet"));
+        }
+        self.merge(address, &copy, cx);
+        let repair = self.membership.repair(self.key(is_confined), &copy, self.membership.state(address).is_some());
+        let repair = repair.filter(|_| !(copy.is_listed() && cx.mutant(Mutant::RosterUnrepaired)));
+        self.polls.set_digest(copy.digest().filter(|_| repair.is_none() && !self.membership.relies_on_counts()));
+        match tag {
+            RosterTag::Repair { .. } if self.lacks_own(&copy) => Err(failure("another writer has changed the entry")),
+            RosterTag::Repair { .. } => Ok(None),
+            _ => Ok(repair.map(|command| (RosterTag::Repair { is_confined }, command))),
+        }
+    }
+
+    fn merge(&mut self, address: &Endpoint, copy: &RosterCopy, cx: &mut Cx<'_>) {
+        if cx.mutant(Mutant::CopyReplacesRoster) {
+            self.membership.retain(|_| false);
+        }
+        let refusals = self.membership.merge(copy, wall_ms(cx));
+        self.reports.on_refusals(address, refusals, self.membership.is_empty() && self.own.is_none(), cx);
+        if self.own.is_some() {
+            return self.defend(copy, cx);
+        }
+        let Some(peer) = self.peers.get_mut(address).filter(|_| self.seeds.contains_key(address)) else { return };
+        // Announcers that write only counts do not mark their copies.
+        let is_counted = !copy.has_listings() && !copy.is_empty() && self.membership.relies_on_counts();
+        let is_listed = copy.is_listed() || is_counted || self.membership.state(address).is_some();
+        if peer.note_presence(is_listed, cx.now.mono) {
+            cx.report(super::reports::unlisted(address));
+        }
+    }
+
+    fn read(&self, is_confined: bool) -> (RosterTag, Command) {
+        (RosterTag::Read { is_confined }, RosterCopy::read(self.key(is_confined)))
+    }
+
+    fn key(&self, is_confined: bool) -> &str {
+        self.confined_key.as_deref().filter(|_| is_confined).unwrap_or(ROSTER)
+    }
+}
+
+fn refused(key: &str, error: &ErrorReply) -> Unready {
+    let reason = match error.class() {
+        ErrorClass::NoAuth | ErrorClass::NoPerm => UnreadyReason::Auth,
+        ErrorClass::Loading => UnreadyReason::Loading,
+        ErrorClass::ReadOnly | ErrorClass::MasterDown => UnreadyReason::Replica,
+        _ => UnreadyReason::Refusing,
+    };
+    Unready { reason, detail: format!("{} (key {key})", error.text()) }
+}
+
+fn failure(detail: &str) -> Unready {
+    Unready { reason: UnreadyReason::Refusing, detail: detail.into() }
+}

@@ -1,0 +1,146 @@
+//! The changes that this process makes to the roster: an announcer's own listing, and the listings of silent brokers.
+
+use alloc::string::String;
+use core::time::Duration;
+
+use super::peer::Peer;
+use super::{Bootstrap, wall_ms};
+use crate::config::Endpoint;
+use crate::effect::Cx;
+use crate::roster::{Listing, RosterCopy, State};
+use crate::time::Mono;
+
+/// How long a broker must be silent before an announcer lists it as lost.
+const LOST_AFTER: Duration = Duration::from_secs(10);
+/// How long a broker must be silent before its address is no longer dialled. Its own announcer would list it again.
+const GONE_AFTER: Duration = Duration::from_secs(6 * 3_600);
+/// How long a stopping announcer waits for its withdrawal to be stored.
+const FLUSH: Duration = Duration::from_secs(1);
+/// The shortest time between two corrections of the own listing, in case another writer insists on its version.
+const CORRECTION: Duration = Duration::from_secs(1);
+
+/// An announcer's broker.
+#[derive(Default)]
+pub(super) struct Own {
+    address: Option<Endpoint>,
+    /// The store id, while the broker is announced.
+    store: Option<String>,
+    /// The broker is not announced, and its listing is withdrawn once it is known. That happens only once, because another
+    /// server may take the address.
+    must_withdraw: bool,
+    changed_at: Mono,
+    corrected_at: Option<Mono>,
+}
+
+impl Own {
+    pub(super) fn address(&self) -> Option<&Endpoint> {
+        self.address.as_ref()
+    }
+
+    pub(super) fn is_at(&self, address: &Endpoint) -> bool {
+        self.address() == Some(address)
+    }
+
+    /// Whether the broker has joined lately, so that other brokers may not know of it.
+    pub(super) fn is_new(&self, cx: &Cx<'_>) -> bool {
+        self.store.is_some() && cx.now.mono.since(self.changed_at) < cx.config.timing.forget
+    }
+}
+
+impl Bootstrap {
+    /// The announcer announces its broker at `address`.
+    pub(crate) fn on_up(&mut self, address: &Endpoint, store: &str, cx: &Cx<'_>) {
+        if let Some(own) = self.own.as_mut().filter(|own| own.store.as_deref() != Some(store)) {
+            let (at, id) = (Some(address.clone()), Some(store.into()));
+            *own = Own { address: at, store: id, changed_at: cx.now.mono, ..Own::default() };
+            self.membership.set(address, State::Up, Some(store), wall_ms(cx));
+            self.spread(cx);
+        }
+    }
+
+    /// The announcer does not announce its broker. `is_replica`: a listing from an earlier announcer is wrong.
+    pub(crate) fn on_down(&mut self, address: &Endpoint, is_replica: bool, cx: &Cx<'_>) {
+        let Some(own) = &mut self.own else { return };
+        if own.store.take().is_some() || (is_replica && own.address.is_none()) {
+            own.address.get_or_insert_with(|| address.clone());
+            (own.must_withdraw, own.changed_at) = (true, cx.now.mono);
+            self.defend(&RosterCopy::default(), cx);
+        }
+    }
+
+    /// Whether a withdrawal is still on its way to servers that answer.
+    pub(crate) fn is_withdrawing(&self, now: Mono) -> bool {
+        let is_busy = |peer: &Peer| peer.visit().is_some() && peer.error().is_none();
+        self.own.as_ref().is_some_and(|own| own.address.is_some() && now.since(own.changed_at) < FLUSH)
+            && (self.polls.is_waiting() || self.peers.values().any(is_busy))
+    }
+
+    /// Corrects the own listing after a merge of `copy`.
+    pub(super) fn defend(&mut self, copy: &RosterCopy, cx: &Cx<'_>) {
+        let Some(own) = &mut self.own else { return };
+        let Some(address) = own.address.clone() else { return };
+        let known = self.membership.listing(&address);
+        // A refused entry with a greater version would keep the own listing out of this copy.
+        let refused = known.and_then(|known| copy.stored(known).filter(|stored| *stored > known));
+        let is_right = refused.is_none() && known.is_some_and(|it| it.state() == State::Up && it.store().is_some());
+        let may_correct = own.corrected_at.is_none_or(|at| cx.now.mono.since(at) >= CORRECTION);
+        let (state, store) = match (&own.store, known.filter(|it| !it.state().has_departed()).and_then(Listing::store))
+        {
+            (Some(store), _) if !is_right && may_correct => (State::Up, store.clone()),
+            (None, Some(store)) if own.must_withdraw => (State::Down, store.into()),
+            _ => return,
+        };
+        (own.must_withdraw, own.corrected_at) = (false, Some(cx.now.mono));
+        self.membership.set(&address, state, Some(&store), refused.map_or(0, Listing::version).max(wall_ms(cx)));
+        self.spread(cx);
+    }
+
+    /// Whether `copy` has an older version of the announcer's listing.
+    pub(super) fn lacks_own(&self, copy: &RosterCopy) -> bool {
+        let own = self.own.as_ref().and_then(|own| self.membership.listing(own.address()?));
+        own.is_some_and(|own| copy.stored(own).is_some_and(|stored| stored < own))
+    }
+
+    /// Changes the listing of an address according to the visit that has just ended.
+    pub(super) fn review(&mut self, address: &Endpoint, cx: &Cx<'_>) {
+        let Some(peer) = self.peers.get(address) else { return };
+        let silence = peer.silence(cx.now.mono);
+        let Some(listing) = self.membership.listing(address) else {
+            return self.membership.retain(|other| other != address || silence < GONE_AFTER);
+        };
+        // Only announcers judge members: they are few, and close to the brokers.
+        let judge = self.own.as_ref().filter(|own| !own.is_at(address)).and_then(|own| own.store.as_deref());
+        let is_gone = match listing.store() {
+            // After a failover or a change of address, this broker has the other's data.
+            Some(store) if Some(store) == judge => silence >= LOST_AFTER,
+            Some(_) => silence >= GONE_AFTER,
+            None => false,
+        };
+        match listing.state() {
+            State::Drained if silence >= cx.config.timing.forget => self.amend(address, State::Left, 0, cx),
+            _ if judge.is_none() => {}
+            State::Up | State::Lost if is_gone => self.amend(address, State::Left, wall_ms(cx), cx),
+            State::Up if silence >= LOST_AFTER => self.amend(address, State::Lost, 0, cx),
+            State::Lost if peer.has_succeeded() => self.amend(address, State::Up, 0, cx),
+            _ => {}
+        }
+    }
+
+    pub(super) fn amend(&mut self, address: &Endpoint, state: State, least: u64, cx: &Cx<'_>) {
+        if self.membership.amend(address, state, least) {
+            // Otherwise an announcer that alone cannot reach a broker would answer each correction at once.
+            if state == State::Lost {
+                self.peers.get_mut(address).into_iter().for_each(Peer::on_answered);
+            }
+            self.spread(cx);
+        }
+    }
+
+    /// Takes a change to every server now.
+    fn spread(&mut self, cx: &Cx<'_>) {
+        self.polls.hurry(cx.now.mono);
+        if self.own.is_some() {
+            self.peers.values_mut().for_each(Peer::hurry);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Explains refused entries, and why a process cannot find, follow or join the fleet.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::Bootstrap;
+use super::peer::Peer;
+use crate::config::Endpoint;
+use crate::diagnostic::{Diagnostic, remedy};
+use crate::effect::Cx;
+use crate::output::{Unready, UnreadyReason};
+use crate::roster::{Refusal, Refusals};
+use crate::time::Mono;
+
+/// The shortest time between two warnings for one reason. A warning is repeated only if the entries have changed.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+/// The most addresses that one warning explains.
+const NAMED: usize = 5;
+const JOIN: &str = "run `flota announce --bootstrap` beside each server, or add it with `flota roster add`";
+
+#[derive(Default)]
+pub(super) struct Reports {
+    /// The refusals in the last copy.
+    current: Refusals,
+    /// The last warning for each reason.
+    warned: BTreeMap<Refusal, (Mono, (usize, String))>,
+    has_reported_limit: bool,
+}
+
+impl Reports {
+    /// Another fleet may share the servers, so its entries are reported only to a client that `has_none` of its own.
+    pub(super) fn on_refusals(&mut self, server: &Endpoint, refusals: Refusals, has_none: bool, cx: &mut Cx<'_>) {
+        for (why, entries) in refusals.iter().filter(|(why, _)| has_none || **why != Refusal::OtherName) {
+            if self.warned.get(why).is_none_or(|(at, last)| last != entries && cx.now.mono.since(*at) >= WARN_EVERY) {
+                self.warned.insert(*why, (cx.now.mono, entries.clone()));
+                let (message, remedy) = explain(*why, entries);
+                cx.report(
+                    Diagnostic::warning("roster_entry_refused", message)
+                        .with_broker(server.clone())
+                        .with_remedy(remedy),
+                );
+            }
+        }
+        self.current = refusals;
+    }
+
+    pub(super) fn on_fleet_full(&mut self, address: &Endpoint, cx: &mut Cx<'_>) {
+        if !core::mem::replace(&mut self.has_reported_limit, true) {
+            let message =
+                format!("the listed broker is not used: the fleet is limited to {} brokers", cx.config.limits.brokers);
+            let warning = Diagnostic::warning("too_many_addresses", message).with_broker(address.clone());
+            cx.report(warning.with_remedy("raise Limits::brokers"));
+        }
+    }
+}
+
+impl Bootstrap {
+    /// Why a client cannot follow the fleet, or an announcer cannot reach its bootstrap addresses.
+    pub(crate) fn problem(&self) -> Option<Diagnostic> {
+        let polls: Option<Vec<_>> = self.polled().map(|(broker, at)| Some((at, self.polls.error(broker)?))).collect();
+        if let Some(failed) = polls.and_then(|polls| failure("cannot use the roster", &polls)) {
+            return Some(failed);
+        }
+        let seeds: Option<Vec<_>> = self.seeds.keys().map(|at| Some((at, self.peers.get(at)?.error()?))).collect();
+        if self.own.is_some() {
+            // A replica takes no writes, but clients can read its primary's roster there.
+            let is_replica = |(_, why): &(_, &Unready)| why.reason == UnreadyReason::Replica && self.has_joined();
+            let seeds = seeds.filter(|seeds| !seeds.iter().any(is_replica))?;
+            return failure("cannot list the broker at any bootstrap address", &seeds);
+        }
+        if self.peers.values().any(Peer::is_member) || !self.has_started() {
+            return None;
+        }
+        seeds.and_then(|seeds| failure("cannot read the roster at any bootstrap address", &seeds)).or_else(|| {
+            let refused = self.reports.current.last_key_value().map(|(why, entries)| explain(*why, entries));
+            let (cause, remedy) = refused.unwrap_or(("every listed broker has left or does not answer".into(), JOIN));
+            Some(
+                Diagnostic::warning("bootstrap_empty", format!("the roster has no usable broker: {cause}"))
+                    .with_remedy(remedy),
+            )
+        })
+    }
+
+    /// Whether an announcer has exchanged the roster with a bootstrap address or another broker.
+    pub(crate) fn has_joined(&self) -> bool {
+        self.peers.values().any(Peer::has_succeeded)
+    }
+}
+
+pub(super) fn unlisted(address: &Endpoint) -> Diagnostic {
+    let message = "the bootstrap server is not in the roster, so it gets messages only while the roster is empty";
+    Diagnostic::warning("bootstrap_unlisted", message).with_broker(address.clone()).with_remedy(JOIN)
+}
+
+/// `None` if there is no error.
+fn failure(effect: &str, errors: &[(&Endpoint, &Unready)]) -> Option<Diagnostic> {
+    let first = errors.first()?.1;
+    let is_refusal = first.reason == UnreadyReason::Refusing || first.detail.starts_with("NOPERM");
+    let remedy = if is_refusal { remedy::for_error(&first.detail) } else { remedy::for_connection(first) };
+    let causes: Vec<String> = errors.iter().take(NAMED).map(|(at, why)| format!("{at}: {}", why.detail)).collect();
+    let message = format!("{effect}: {}", causes.join("; "));
+    let is_rejected = errors.iter().all(|(_, why)| matches!(why.reason, UnreadyReason::Auth | UnreadyReason::Tls));
+    let warning = match is_rejected {
+        true => Diagnostic::warning("bootstrap_rejected", message),
+        false => Diagnostic::warning("bootstrap_failed", message),
+    };
+    Some(warning.with_remedy(remedy))
+}
+
+/// The message and the remedy.
+fn explain(why: Refusal, (count, first): &(usize, String)) -> (String, &'static str) {
+    let (reason, remedy) = match why {
+        Refusal::Malformed => ("it is malformed", "delete the field from the hash streaming:mq:roster with HDEL"),
+        Refusal::OtherName => ("it has another fleet name", "pass the fleet's name with --name (REDIS_BROADCAST_NAME)"),
+        Refusal::NotAllowed => (
+            "it is not an IP address in the allowed networks",
+            "widen --allow, add the address to --bootstrap, or use `flota roster remove`",
+        ),
+        Refusal::Unsigned => (
+            "it is not signed",
+            "give its announcer the key and --bootstrap, repeat `flota roster add` with the key, or use `flota roster remove`",
+        ),
+        Refusal::BadSignature => ("its signature is invalid", "compare the key files, or use `flota roster remove`"),
+        Refusal::Full => ("the roster has too many entries", "remove dead brokers with `flota roster remove`"),
+    };
+    let more = if *count > 1 { format!(", and {} more like it", count - 1) } else { String::new() };
+    (format!("ignoring the roster entry {first}{more}: {reason}"), remedy)
+}

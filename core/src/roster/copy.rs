@@ -1,0 +1,159 @@
+//! One broker's copy of the roster: its parsed contents, and the commands that read and change it.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::Listing;
+use crate::command::Command;
+use crate::config::Endpoint;
+use crate::reply::Reply;
+
+const SCRIPT: &str = include_str!("../scripts/listings.lua");
+/// The field that says that this server has a listing. A client may know the server by another address than the listed one.
+const LISTED: &str = "listed";
+/// The field that changes with the listings. The script computes it.
+const DIGEST: &str = "digest";
+/// The longest field and value together, in bytes. A count has up to 300 characters of text.
+const MAX_ENTRY_BYTES: usize = 2_048;
+const SHOWN_BYTES: usize = 80;
+
+/// What the counts say about an address. The greater one wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Count {
+    pub(super) ms: u64,
+    pub(super) is_member: bool,
+    pub(super) is_stopping: bool,
+}
+
+/// The entries of one copy, whether or not they can be trusted.
+#[derive(Debug, Default)]
+pub(crate) struct RosterCopy {
+    /// One address can have a listing in several fleets.
+    listings: BTreeMap<Endpoint, Vec<Listing>>,
+    counts: BTreeMap<Endpoint, Count>,
+    malformed: BTreeMap<Bytes, Bytes>,
+    is_listed: bool,
+    digest: Option<String>,
+}
+
+impl RosterCopy {
+    /// Reads the copy at `key`, which is a full name.
+    pub(crate) fn read(key: &str) -> Command {
+        Command::words(["HGETALL", key])
+    }
+
+    /// Like [`read`](Self::read), for a connection that would add its namespace to the key.
+    #[cfg(feature = "std")]
+    pub(crate) fn read_by_script(key: &str) -> Command {
+        Command::script(SCRIPT, &[], &[key])
+    }
+
+    /// Reads only the [digest](Self::digest).
+    pub(crate) fn read_digest(key: &str) -> Command {
+        Command::words(["HGET", key, DIGEST])
+    }
+
+    /// Parses the reply to a read or a repair. Returns `None` if it is not a hash.
+    pub(crate) fn parse(reply: &Reply) -> Option<Self> {
+        let mut copy = Self::default();
+        for (field, value) in reply.view().pairs()? {
+            if field.as_str().zip(value.as_str()).and_then(|(field, value)| copy.add(field, value)).is_none() {
+                copy.malformed.insert(field.slice()?, value.slice()?);
+            }
+        }
+        Some(copy)
+    }
+
+    /// A value that copies with the same listings share.
+    pub(crate) fn digest(&self) -> Option<&str> {
+        self.digest.as_deref()
+    }
+
+    /// Whether the server that holds this copy has a listing, at any address.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.is_listed
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.listings.is_empty() && self.counts.is_empty()
+    }
+
+    pub(crate) fn has_listings(&self) -> bool {
+        !self.listings.is_empty()
+    }
+
+    pub(crate) fn listings(&self) -> impl Iterator<Item = &Listing> {
+        self.listings.values().flatten()
+    }
+
+    /// This copy's listing for the address and the fleet of `listing`.
+    pub(crate) fn stored(&self, listing: &Listing) -> Option<&Listing> {
+        self.listings.get(listing.address())?.iter().find(|stored| stored.name() == listing.name())
+    }
+
+    /// The greatest version of an address, in any fleet.
+    pub(crate) fn version_of(&self, address: &Endpoint) -> Option<u64> {
+        self.listings.get(address)?.iter().map(Listing::version).max()
+    }
+
+    pub(super) fn counts(&self) -> impl Iterator<Item = (&Endpoint, Count)> {
+        self.counts.iter().map(|(address, count)| (address, *count))
+    }
+
+    /// The fields of the entries that cannot be read, shortened and escaped.
+    pub(super) fn malformed(&self) -> impl Iterator<Item = String> {
+        self.malformed.keys().map(|field| format!("\"{}\"", field[..field.len().min(SHOWN_BYTES)].escape_ascii()))
+    }
+
+    /// The command that stores `news` and deletes `obsolete`, except where another writer was quicker.
+    pub(super) fn update<'a>(
+        &self,
+        key: &str,
+        news: impl Iterator<Item = &'a Listing>,
+        obsolete: impl Iterator<Item = &'a Listing>,
+        is_listed: bool,
+    ) -> Option<Command> {
+        let old = |listing: &Listing| match self.stored(listing) {
+            Some(stored) => stored.value().into(),
+            None => self.malformed.get(listing.field().as_bytes()).cloned().unwrap_or_default(),
+        };
+        let mut changes: Vec<[Bytes; 3]> = news.map(|it| [it.field().into(), old(it), it.value().into()]).collect();
+        changes.extend(obsolete.map(|it| [it.field().into(), old(it), Bytes::new()]));
+        changes.extend((is_listed && !self.is_listed).then(|| [LISTED, "", "1"].map(Bytes::from)));
+        let head = ["EVAL".into(), SCRIPT.into(), "0".into(), String::from(key).into()];
+        (!changes.is_empty()).then(|| Command::Raw(head.into_iter().chain(changes.into_iter().flatten()).collect()))
+    }
+
+    fn add(&mut self, field: &str, value: &str) -> Option<()> {
+        match field {
+            LISTED => self.is_listed = true,
+            _ if field.len() + value.len() > MAX_ENTRY_BYTES => return None,
+            DIGEST => self.digest = Some(value.into()),
+            _ if field.starts_with('@') => {
+                let listing = Listing::decode(field, value)?;
+                self.listings.entry(listing.address().clone()).or_default().push(listing);
+            }
+            _ => self.add_count(value)?,
+        }
+        Some(())
+    }
+
+    /// An address has one count for each store that it has had. It is a member if one of them is.
+    fn add_count(&mut self, value: &str) -> Option<()> {
+        let mut words = value.split(' ');
+        let (ms, state, address): (u64, _, _) =
+            (words.next()?.parse().ok()?, words.next()?, words.next()?.parse().ok()?);
+        let is_stopping = state.starts_with("stopping:");
+        let is_member = is_stopping || state == "member";
+        (is_member || matches!(state, "drained" | "left")).then(|| {
+            let count = self.counts.entry(address).or_default();
+            count.ms = count.ms.max(ms);
+            count.is_member |= is_member;
+            count.is_stopping |= is_stopping;
+        })
+    }
+}

@@ -59,8 +59,8 @@ pub(crate) use self::values::count;
 
 /// Use a fleet of plain Redis or Valkey servers as one message layer
 ///
-/// Commands find brokers by listening for their UDP announcements on port 63000. To use fixed addresses instead, pass
-/// --broker or set FLOTA_BROKERS.
+/// Commands find brokers by listening for their UDP announcements on port 63000. To ask one broker for the others instead,
+/// pass --bootstrap or set FLOTA_BOOTSTRAP. For fixed addresses, pass --broker or set FLOTA_BROKERS.
 ///
 /// A DURATION is a number with a unit, such as 500ms, 30s, 5m, 1h30m or 7d. A bare number is in seconds.
 ///

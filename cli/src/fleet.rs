@@ -1,5 +1,6 @@
-//! Connects to the fleet, waits for its brokers, and explains why none is available.
+//! Connects to the fleet, and waits for its brokers.
 
+mod explain;
 mod flags;
 mod options;
 
@@ -8,27 +9,27 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use flota_core::announce::InvalidDatagram;
 use flota_core::config::Config;
-use flota_core::diagnostic::SignatureRefusals;
 use flota_core::id::BrokerId;
 use flota_core::output::UnreadyReason;
-use flota_core::stats::Stats;
-use flota_tokio::{BrokerInfo, Client, Diagnostic, Doctor, Inspection, Monitor, Options};
+use flota_tokio::{BrokerInfo, Client, Diagnostic, Doctor, Monitor, Options};
 use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::explain::why_unready;
+use self::explain::{explain, rounded};
 use crate::args::FleetArgs;
 use crate::error::{End, Failure, Outcome};
-use crate::loopback;
-use crate::output::{count, one_line};
+use crate::output::count;
 use crate::signal::Signals;
-use crate::signatures;
 
 /// Discovery counts as complete when no new broker has appeared for this long. The default announcement interval is 1
 /// s.
 const DISCOVERY_QUIET: Duration = Duration::from_millis(1_200);
 
 const TOGETHER: Duration = Duration::from_millis(30);
+
+/// How often a command that has no broker yet asks whether its bootstrap addresses have rejected it.
+const REJECTION_POLL: Duration = Duration::from_millis(50);
 
 /// The timeout for closing a client that has no work in flight.
 pub(crate) const CLOSE: Duration = Duration::from_secs(1);
@@ -38,6 +39,7 @@ pub(crate) const CLOSE: Duration = Duration::from_secs(1);
 pub(crate) struct Fleet {
     pub(crate) client: Client,
     config: Config,
+    bootstraps: bool,
 }
 
 impl Fleet {
@@ -46,11 +48,11 @@ impl Fleet {
     }
 
     pub(crate) async fn connect_as(options: Options) -> Result<Self, Failure> {
-        let config = options.config().clone();
+        let (config, bootstraps) = (options.config().clone(), !options.bootstrap_addresses().is_empty());
         let client = flota_tokio::connect_with(options).await?;
         crate::monitoring::watch(&client);
         crate::logs::follow(client.events());
-        Ok(Self { client, config })
+        Ok(Self { client, config, bootstraps })
     }
 
     pub(crate) fn discovers(&self) -> bool {
@@ -59,8 +61,8 @@ impl Fleet {
 
     /// Connects without logging the client's warnings.
     pub(crate) async fn connect_quietly(options: Options) -> Result<Self, Failure> {
-        let config = options.config().clone();
-        Ok(Self { client: flota_tokio::connect_with(options.tracing(false)).await?, config })
+        let (config, bootstraps) = (options.config().clone(), !options.bootstrap_addresses().is_empty());
+        Ok(Self { client: flota_tokio::connect_with(options.tracing(false)).await?, config, bootstraps })
     }
 
     /// Like [`wait_for_announced`](Self::wait_for_announced), but also logs a warning for each missing member of the roster.
@@ -127,7 +129,7 @@ impl Fleet {
                 let failed_otherwise = |broker: &BrokerInfo| broker.unready.is_some() && !is_rejected(broker);
                 any_ready(fleet) || fleet.iter().any(failed_otherwise) || all_rejected(fleet)
             };
-            self.until(deadline, is_decided).await?;
+            self.unless_rejected(self.until(deadline, is_decided)).await?;
             self.first_ready(Instant::now()).await?;
         }
         Ok(())
@@ -137,12 +139,37 @@ impl Fleet {
     async fn first_ready(&self, deadline: Instant) -> Result<bool, Failure> {
         let is_fixed = self.config.discovery.is_none();
         let is_hopeless = |fleet: &[BrokerInfo]| is_fixed && all_rejected(fleet);
-        let is_ready = self.until(deadline, |fleet| any_ready(fleet) || is_hopeless(fleet)).await?;
+        let is_ready =
+            self.unless_rejected(self.until(deadline, |fleet| any_ready(fleet) || is_hopeless(fleet))).await?;
         if is_hopeless(&self.client.fleet()) {
             let failure = Failure::new("no_broker", "no broker can be used with these settings");
             return Err(explain(failure, &self.config, &self.client.inspect().await?, &[]));
         }
         Ok(is_ready)
+    }
+
+    /// Runs `wait`, but fails as soon as every bootstrap address has rejected a client that has no other source of brokers.
+    async fn unless_rejected(&self, wait: impl Future<Output = Result<bool, Failure>>) -> Result<bool, Failure> {
+        let rejection = async {
+            loop {
+                tokio::time::sleep(REJECTION_POLL).await;
+                if let Some(problem) = self.bootstrap_problem().await?.filter(|it| it.code() == "bootstrap_rejected") {
+                    return Err(caused_by(
+                        Failure::new("no_broker", "no broker can be used with these settings"),
+                        &problem,
+                    ));
+                }
+            }
+        };
+        tokio::select! {
+            result = wait => result,
+            result = rejection, if self.bootstraps && !self.discovers() && self.config.brokers.is_empty() => result,
+        }
+    }
+
+    /// Why the bootstrap addresses provide no broker, if they do not.
+    pub(crate) async fn bootstrap_problem(&self) -> Result<Option<Diagnostic>, Failure> {
+        Ok(self.client.stalls().await?.into_iter().find(|stall| stall.code().starts_with("bootstrap_")))
     }
 
     /// Resolves only if no broker becomes ready within `--wait`.
@@ -178,6 +205,13 @@ impl Fleet {
         let inspection = self.client.inspect().await?;
         let failure = Failure::new("no_broker", format!("no broker was ready after {}", rounded(waited)));
         let failure = explain(failure, &self.config, &inspection, &self.client.signature_refusals().await?);
+        let failure = match self.bootstrap_problem().await? {
+            Some(problem) => caused_by(failure, &problem),
+            None if self.bootstraps && inspection.fleet.is_empty() => failure
+                .detail("no bootstrap address has listed a broker yet")
+                .hint("check the addresses, or increase --wait"),
+            None => failure,
+        };
         // A limit on connections has a more specific remedy than the general hint.
         let stalls = self.client.stalls().await?;
         let is_limit = |stall: &&Diagnostic| {
@@ -204,6 +238,10 @@ impl Fleet {
     pub(crate) fn wait(&self) -> Duration {
         self.config.timing.send_init
     }
+}
+
+pub(crate) fn caused_by(failure: Failure, cause: &Diagnostic) -> Failure {
+    cause.remedy().into_iter().fold(failure.detail(cause.message()), Failure::hint)
 }
 
 pub(crate) fn any_ready(fleet: &[BrokerInfo]) -> bool {
@@ -256,125 +294,5 @@ impl Addresses {
         }
         // The address is missing only if the broker joined and left between two calls.
         self.known.get(&broker).cloned().unwrap_or_else(|| "unknown broker".to_string())
-    }
-}
-
-fn explain(mut failure: Failure, config: &Config, inspection: &Inspection, refusals: &[SignatureRefusals]) -> Failure {
-    if let Some(discovery) = &config.discovery {
-        let name = discovery.name.as_ref().map_or("any name".to_string(), |name| format!("the name {name:?}"));
-        failure = failure.detail(format!("listened on UDP {} for announcements with {name}", discovery.listen));
-        failure = failure.detail(datagram_summary(&inspection.stats, refusals));
-        failure = refusals.iter().fold(failure, |failure, refused| failure.detail(refused.diagnostic().message()));
-        if let Some(dropped) = inspection.socket.and_then(|socket| socket.dropped).filter(|dropped| *dropped > 0) {
-            failure = failure
-                .detail(format!("the operating system dropped {dropped} more because the receive buffer was full"));
-        }
-    }
-    for broker in inspection.fleet.iter().filter(|broker| !broker.ready) {
-        failure = failure.detail(format!("{} is not ready: {}", broker.address, why_unready(broker)));
-    }
-    let signature_hint = signatures::remedy(refusals).filter(|_| inspection.fleet.iter().all(|broker| broker.leaving));
-    failure.hint(signature_hint.unwrap_or_else(|| remedy(config, inspection)))
-}
-
-/// Formats a duration as `12 ms`, `1.5 s` or `30 s`.
-fn rounded(time: Duration) -> String {
-    match (time.as_millis() + 50) / 100 {
-        0 => format!("{} ms", time.as_millis()),
-        tenths if tenths % 10 == 0 => format!("{} s", tenths / 10),
-        tenths => format!("{}.{} s", tenths / 10, tenths % 10),
-    }
-}
-
-/// Summarizes the datagrams, such as `received 5 datagrams: 3 malformed (1 TooLong, 2 BadGuid), 2 with another fleet
-/// name`.
-fn datagram_summary(stats: &Stats, refusals: &[SignatureRefusals]) -> String {
-    let mut parts = Vec::new();
-    let malformed: u64 = stats.malformed.iter().sum();
-    if malformed > 0 {
-        let reasons = InvalidDatagram::ALL.iter().zip(&stats.malformed).filter(|(_, count)| **count > 0);
-        let reasons: Vec<String> = reasons.map(|(reject, count)| format!("{count} {reject}")).collect();
-        parts.push(format!("{malformed} malformed ({})", reasons.join(", ")));
-    }
-    for (count, what) in [
-        (stats.other_name, "with another fleet name"),
-        (stats.not_allowed, "with an address that is not allowed"),
-        (stats.fleet_full, "over the fleet size limit"),
-        (stats.too_fast, "over the rate limit for new brokers"),
-    ] {
-        if count > 0 {
-            parts.push(format!("{count} {what}"));
-        }
-    }
-    parts.extend(refusals.iter().map(signatures::summary));
-    let plural = if stats.datagrams == 1 { "" } else { "s" };
-    let colon = if parts.is_empty() { "" } else { ": " };
-    format!("received {} datagram{plural}{colon}{}", stats.datagrams, parts.join(", "))
-}
-
-pub(crate) fn why_unready(broker: &BrokerInfo) -> String {
-    match &broker.unready {
-        Some(unready) if unready.detail.is_empty() => unready.reason.to_string(),
-        Some(unready) => format!("{}: {}", unready.reason, one_line(&unready.detail)),
-        None => "still connecting".to_string(),
-    }
-}
-
-fn remedy(config: &Config, inspection: &Inspection) -> String {
-    let stats = &inspection.stats;
-    let Some(discovery) = config.discovery.as_ref().filter(|_| inspection.fleet.is_empty()) else {
-        let wants_password =
-            |broker: &BrokerInfo| broker.unready.as_ref().is_some_and(|why| why.reason == UnreadyReason::Auth);
-        let had_no_time = |broker: &BrokerInfo| broker.ready || broker.unready.is_none();
-        return if inspection.fleet.iter().any(wants_password) {
-            "check the credentials: in the URL, in --user and --password-file, or in FLOTA_USER and FLOTA_PASSWORD"
-                .to_string()
-        } else if inspection.fleet.iter().any(had_no_time) {
-            "increase --wait (and --timeout, --idle or --expires if they are shorter)".to_string()
-        } else {
-            "fix the causes above, or choose other brokers with --broker".to_string()
-        };
-    };
-    if stats.datagrams == 0 {
-        let dev = if loopback::has_broadcast() { "" } else { " and set the FLOTA_BROKERS that it prints" };
-        return format!(
-            "pass --broker HOST:PORT, start local brokers with `flota dev`{dev}, or run `flota announce` next to your \
-             server. If announcers are running, open UDP port {} in the firewall and check --discover",
-            discovery.listen.port()
-        );
-    }
-    if stats.other_name > 0 {
-        return "pass the fleet's name with --name; `flota watch --name '*'` shows the brokers of all fleets"
-            .to_string();
-    }
-    if stats.not_allowed > 0 {
-        return "widen or remove --allow (FLOTA_ALLOW); announced host names are never accepted".to_string();
-    }
-    "check which program sends to this port; `flota watch --json` shows examples of the rejected datagrams".to_string()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_are_rounded_for_display() {
-        for (ms, text) in
-            [(0, "0 ms"), (12, "12 ms"), (96, "0.1 s"), (1_004, "1 s"), (1_460, "1.5 s"), (29_990, "30 s")]
-        {
-            assert_eq!(rounded(Duration::from_millis(ms)), text);
-        }
-    }
-
-    #[test]
-    fn the_datagram_summary_counts_rejections_by_reason() {
-        let mut stats = Stats { datagrams: 5, other_name: 2, ..Stats::default() };
-        stats.malformed[InvalidDatagram::TooLong.index()] = 1;
-        stats.malformed[InvalidDatagram::BadGuid.index()] = 2;
-        assert_eq!(
-            datagram_summary(&stats, &[]),
-            "received 5 datagrams: 3 malformed (1 TooLong, 2 BadGuid), 2 with another fleet name"
-        );
-        assert_eq!(datagram_summary(&Stats::default(), &[]), "received 0 datagrams");
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn broker_lists() -> Vec<(&'static str, String)> {
         let clean = urls.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         (redact(&list) != list).then_some((name, clean))
     };
-    ["FLOTA_BROKERS", "REDIS_CLUSTER"].into_iter().filter_map(rewritten).collect()
+    ["FLOTA_BROKERS", "FLOTA_BOOTSTRAP", "REDIS_CLUSTER"].into_iter().filter_map(rewritten).collect()
 }
 
 /// Redacts the URLs among `args` wherever `message` quotes them, and replaces a message that quotes a private key.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use flota_core::config::{ConfigError, Endpoint};
+use flota_core::config::{ConfigError, Endpoint, Network};
 use flota_core::parse::listen_address;
 use flota_tokio::BrokerUrl;
 
@@ -22,8 +22,8 @@ use super::values::{count, seconds};
 /// On SIGTERM or Ctrl-C the announcer sends `down` three times. The announced GUID is derived from the server's run id,
 /// so it changes exactly when the server restarts.
 ///
-/// Announcements are broadcast to the local network, unless --to or --kubernetes is given. REDIS_BROADCAST_PORT sets the
-/// port for broadcast and for pods; the default is 63000.
+/// Announcements are broadcast to the local network, unless --bootstrap, --to or --kubernetes is given.
+/// REDIS_BROADCAST_PORT sets the port for broadcast and for pods; the default is 63000.
 ///
 /// Unless --advertise has a port, the server's plaintext port is announced, or its TLS port if plaintext is off.
 /// REDIS_BROADCAST_TLS=1 announces only the TLS port, and =0 only the plaintext port. The --tls flags apply to the
@@ -31,6 +31,7 @@ use super::values::{count, seconds};
 #[derive(Debug, Args)]
 #[command(after_help = examples(&[
     ("Announce the local server to the local network", "flota announce"),
+    ("Join the fleet of another broker, without UDP", "flota announce --bootstrap 10.0.0.4:6379"),
     ("Announce to two hosts on a network without broadcast", "flota announce --advertise 10.0.0.5 --to 10.0.1.7:63000 --to 10.0.1.8:63000"),
     ("Move the messages to the other brokers on SIGTERM", "flota announce --advertise 10.0.0.5 --drain-on-stop 60s"),
     ("Announce to every address of a DNS name", "flota announce --to workers.internal:63000"),
@@ -47,6 +48,16 @@ pub(crate) struct AnnounceArgs {
     /// The time between announcements [default: 1s] [env: REDIS_BROADCAST_INTERVAL, in seconds]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) interval: Option<Duration>,
+    /// Join the fleet of this broker through the roster: HOST[:PORT] or a URL; repeat the flag or use commas for several [env:
+    /// FLOTA_BOOTSTRAP]
+    ///
+    /// The first broker names itself. No datagram is sent, unless --to or --kubernetes is given too.
+    #[arg(long, value_name = "URL", conflicts_with = "no_roster")]
+    pub(crate) bootstrap: Vec<Urls>,
+    /// Connect only to other brokers in this network, such as 10.0.0.0/8; may be repeated [default: any network] [env:
+    /// FLOTA_ALLOW]
+    #[arg(long, value_name = "CIDR")]
+    pub(crate) allow: Vec<Network>,
     /// Send announcements to this UDP address, or to all addresses of a DNS name, which is resolved every 2 seconds; may
     /// be repeated [default: 255.255.255.255:63000]
     #[arg(long, value_name = "HOST:PORT", value_parser = destination)]

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Args;
-use flota_core::config::Network;
 use flota_core::parse::listen_address;
 
 use super::fleet::{DISCOVER, Urls};
@@ -21,8 +20,8 @@ pub(crate) struct DrainOnStopArgs {
     /// takes 23s, and covers all namespaces and databases. The last broker keeps its messages. Ctrl-C stops without draining.
     #[arg(help_heading = HEADING, long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) drain_on_stop: Option<Duration>,
-    /// Find the other brokers by listening for announcements on this address; on unless a broker is given [default:
-    /// 0.0.0.0 and the port that announcements are sent to] [env: FLOTA_DISCOVER]
+    /// Find the other brokers by listening for announcements on this address; on if announcements are sent and no broker is
+    /// given [default: 0.0.0.0 and the port that announcements are sent to] [env: FLOTA_DISCOVER]
     #[arg(
         help_heading = HEADING, long, value_name = "ADDR:PORT", num_args = 0..=1, require_equals = true,
         default_missing_value = DISCOVER, value_parser = listen_address, requires = "drain_on_stop"
@@ -32,8 +31,4 @@ pub(crate) struct DrainOnStopArgs {
     /// several. The list may include the announced server [env: FLOTA_BROKERS]
     #[arg(help_heading = HEADING, long = "broker", value_name = "URL", requires = "drain_on_stop")]
     pub(crate) brokers: Vec<Urls>,
-    /// Move messages only to announced addresses in this network, such as 10.0.0.0/8; may be repeated [default: any
-    /// network] [env: FLOTA_ALLOW]
-    #[arg(help_heading = HEADING, long, value_name = "CIDR", requires = "drain_on_stop")]
-    pub(crate) allow: Vec<Network>,
 }

@@ -32,17 +32,25 @@ pub(crate) struct FleetArgs {
     /// variable.
     #[arg(help_heading = FINDING, long = "broker", value_name = "URL")]
     pub(crate) brokers: Vec<Urls>,
-    /// Discover brokers by listening for UDP announcements on this address; on unless a broker is given [default:
-    /// 0.0.0.0:63000] [env: FLOTA_DISCOVER]
+    /// Learn the fleet from this broker and follow its changes, without UDP: HOST[:PORT] or a URL; repeat the flag or use
+    /// commas for several [env: FLOTA_BOOTSTRAP]
+    ///
+    /// One address that answers is enough, and only at the start. The login in a URL is used for the whole fleet, unless the
+    /// fleet has its own password, and so is rediss://.
+    #[arg(help_heading = FINDING, long, value_name = "URL")]
+    pub(crate) bootstrap: Vec<Urls>,
+    /// Discover brokers by listening for UDP announcements on this address; on unless --broker or --bootstrap is given
+    /// [default: 0.0.0.0:63000] [env: FLOTA_DISCOVER]
     ///
     /// The next argument is taken as the address only if it looks like ADDR:PORT.
     #[arg(help_heading = FINDING, long, value_name = "ADDR:PORT", num_args = 0..=1, require_equals = true, default_missing_value = DISCOVER, value_parser = listen_address)]
     pub(crate) discover: Option<SocketAddr>,
-    /// Accept announcements with this fleet name, or `*` for any [default: imq-broker] [env: REDIS_BROADCAST_NAME]
+    /// Accept announcements and roster entries with this fleet name, or `*` for any [default: imq-broker] [env:
+    /// REDIS_BROADCAST_NAME]
     #[arg(help_heading = FINDING, long)]
     pub(crate) name: Option<String>,
-    /// Accept only announced addresses in this network, such as 10.0.0.0/8; may be repeated [default: any network]
-    /// [env: FLOTA_ALLOW]
+    /// Accept only announcements and roster entries in this network, such as 10.0.0.0/8; may be repeated [default:
+    /// any network] [env: FLOTA_ALLOW]
     #[arg(help_heading = FINDING, long, value_name = "CIDR")]
     pub(crate) allow: Vec<Network>,
     /// How long to wait for the first broker [default: 30s] [env: IMQ_SEND_INIT_TIMEOUT, in ms]
@@ -89,8 +97,8 @@ pub(crate) struct ConnectionArgs {
     /// itself in FLOTA_PASSWORD]
     #[arg(help_heading = CONNECTING, long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
-    /// Sign announcements, and accept only signed ones, with the keys in FILE [default: no signatures] [env:
-    /// FLOTA_ANNOUNCE_KEY_FILE]
+    /// Sign announcements and roster entries, and accept only signed ones, with the keys in FILE [default: no
+    /// signatures] [env: FLOTA_ANNOUNCE_KEY_FILE]
     ///
     /// FILE has one hexadecimal key per line; create one with `openssl rand -hex 32`. The first key signs, and every key
     /// verifies. The file is reread when it changes. Clocks must agree to within 30 seconds.

@@ -8,8 +8,9 @@ use super::fleet::FleetArgs;
 
 /// List or edit the brokers that belong to the fleet
 ///
-/// Each announcer records its broker, and what it holds, on the other brokers. `flota doctor` and the dashboard use
-/// this roster to name a broker that has died. A drain, or stopping the announcer of an empty broker, removes the entry.
+/// Each announcer records its broker, and what it holds, on the other brokers. Clients with --bootstrap find the fleet
+/// in this roster, and `flota doctor` and the dashboard use it to name a broker that has died. A drain, or stopping the
+/// announcer of an empty broker, removes the entry.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, after_help = examples(&[
     ("List the members and their state", "flota roster"),
@@ -27,8 +28,10 @@ pub(crate) enum RosterCommand {
     /// List the members, with their state and their messages at the last count
     #[command(after_help = examples(&[("List the members as JSON", "flota roster list --json")]))]
     List(RosterListArgs),
-    /// Add an available broker whose announcer keeps no roster
-    #[command(after_help = examples(&[("Expect this broker from now on", "flota roster add 10.0.0.5:6379")]))]
+    /// Add a broker that has no announcer, such as a managed server
+    ///
+    /// Clients with --bootstrap then use the broker until it is drained. It must accept the fleet's login and TLS settings.
+    #[command(after_help = examples(&[("Add a server to the fleet of another", "flota roster add cache-2:6379 --bootstrap cache-1:6379")]))]
     Add(RosterChangeArgs),
     /// Forget a missing broker; no message is deleted
     #[command(after_help = examples(&[("Stop reporting a dead broker", "flota roster remove 10.0.0.5:6379")]))]

@@ -43,14 +43,14 @@ pub(crate) const CLOSE: Duration = Duration::from_secs(2);
 const SERVICE: &str = "flota-announce";
 
 pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
-    let mut options = args.connection.options_for_server(args.redis.as_str())?;
+    let mut options = args.server_options()?;
     options.config_mut().service = Some(SERVICE.into());
     let [server] = &options.config().brokers[..] else {
         return Err(Failure::usage("--redis lists more than one server").hint("run one announcer for each server"));
     };
     warn_of_image_variables(args);
     let preference = preference(variable("REDIS_BROADCAST_TLS").as_deref());
-    let destinations = Destinations::new(args)?;
+    let destinations = Destinations::new(args, options.bootstrap_addresses())?;
     let mut signals = Signals::new()?;
     let what = tokio::select! {
         end = signals.next() => return Ok(end),
@@ -129,15 +129,14 @@ fn log_diagnostic(args: &AnnounceArgs, what: &Announce, to: &Destinations, diagn
     match diagnostic.code() {
         "announcing" => {
             let address = diagnostic.broker().unwrap_or(&what.advertise);
-            let every = what.interval.as_secs_f64();
+            let every =
+                if to.sends_datagrams() { format!(" every {} s", what.interval.as_secs_f64()) } else { String::new() };
             let has_key = signatures::key_file(args.connection.announce_key_file.as_deref()).is_some();
             let signed = if has_key { "signed" } else { "unsigned" };
             let drain =
                 args.drain.drain_on_stop.map_or("no drain".into(), |limit| format!("a drain of up to {limit:?}"));
             let (name, to) = (&what.name, to.describe());
-            log(&format!(
-                "announcing {address} as {name:?} to {to} every {every} s, {signed}, with {drain} on SIGTERM"
-            ));
+            log(&format!("announcing {address} as {name:?} to {to}{every}, {signed}, with {drain} on SIGTERM"));
             if let Endpoint::Ip(advertised) = address {
                 drop(tokio::spawn(address::check(*advertised, what.transport)));
             }
@@ -164,7 +163,7 @@ async fn announcement(
         Some(advertise) => advertise.address.with_port(server.port()),
         None => address::choose(server, to, args.json).await?,
     };
-    if let Endpoint::Name(..) = advertise {
+    if matches!(advertise, Endpoint::Name(..)) && to.sends_datagrams() {
         tracing::warn!(
             "{advertise} is a host name, and services ignore announced host names unless they set \
              `discovery.host_names`; advertise an IP address instead"

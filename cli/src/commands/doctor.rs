@@ -97,9 +97,8 @@ async fn explain_no_broker(fleet: &Fleet, snapshot: &Snapshot, lines: &mut [Line
         let failure = fleet.no_broker_error(fleet.wait()).await?;
         line.message = failure.in_one_line();
         if let Some(remedy) = failure.remedy() {
-            line.hint = format!(
-                "check that the servers answer, because a frozen or dead one is not announced; otherwise {remedy}"
-            );
+            let first = "check that the servers answer, because a frozen or dead one is not announced; otherwise ";
+            line.hint = format!("{}{remedy}", if fleet.discovers() { first } else { "" });
         }
     }
     Ok(())

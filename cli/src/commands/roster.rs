@@ -3,23 +3,28 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use flota_tokio::{Admin, BrokerSnapshot, BrokerState, Endpoint, RosterEntry, RosterState};
+use flota_tokio::{Admin, BrokerSnapshot, BrokerState, Endpoint, Error, RosterEntry, RosterState};
 use serde_json::json;
 
 use crate::args::{RosterArgs, RosterCommand};
 use crate::error::{End, Failure, Outcome};
-use crate::fleet::{CLOSE, Fleet, interruptible};
+use crate::fleet::{CLOSE, Fleet, caused_by, interruptible};
 use crate::output::{self, Cell, Style, Table, wall_ms};
 use crate::suggest;
 
 pub(crate) async fn run(args: &RosterArgs) -> Outcome {
     interruptible(async {
-        let fleet = Fleet::connect(&args.common().fleet).await?;
+        let mut options = args.common().fleet.options()?;
+        let bootstraps = !options.bootstrap_addresses().is_empty();
+        if let Some(RosterCommand::Add(new)) = args.command.as_ref().filter(|_| bootstraps) {
+            options.config_mut().brokers.push(new.address.clone());
+        }
+        let fleet = Fleet::connect_as(options).await?;
         fleet.wait_for_announced().await?;
         let (admin, json) = (fleet.client.admin(), args.common().json);
         match &args.command {
-            None | Some(RosterCommand::List(_)) => list(&admin, json).await?,
-            Some(RosterCommand::Add(args)) => add(&admin, fleet.client.namespace(), &args.address, json).await?,
+            None | Some(RosterCommand::List(_)) => list(&admin, bootstraps, json).await?,
+            Some(RosterCommand::Add(args)) => add(&fleet, &args.address, json).await?,
             Some(RosterCommand::Remove(args)) => remove(&admin, &args.address, json).await?,
         }
         fleet.client.close(CLOSE).await?;
@@ -28,8 +33,22 @@ pub(crate) async fn run(args: &RosterArgs) -> Outcome {
     .await
 }
 
-async fn list(admin: &Admin, json: bool) -> Result<(), Failure> {
-    let (brokers, entries) = (admin.snapshot().await.map_err(failure)?.brokers, admin.roster().await.map_err(failure)?);
+async fn list(admin: &Admin, bootstraps: bool, json: bool) -> Result<(), Failure> {
+    let (snapshot, mut entries) = (admin.snapshot().await.map_err(failure)?, admin.roster().await.map_err(failure)?);
+    let brokers = snapshot.brokers;
+    // A listed broker may never have been counted in this namespace.
+    for broker in brokers.iter().filter(|broker| bootstraps && broker.state != BrokerState::Draining) {
+        if !entries.iter().any(|entry| entry.address == broker.address) {
+            let mut entry = RosterEntry::new(
+                broker.store_id.clone().unwrap_or_default(),
+                broker.address.clone(),
+                snapshot.taken_ms,
+            );
+            entry.unprocessed = broker.counts.unprocessed;
+            entries.push(entry);
+        }
+    }
+    entries.sort_by(|a, b| a.address.cmp(&b.address));
     let mut table = Table::new(&["BROKER", "STATE", "UNPROCESSED", "COUNTED", "CONTENTS"]);
     for entry in &entries {
         let state = state(entry, &brokers);
@@ -68,18 +87,20 @@ fn state(entry: &RosterEntry, brokers: &[BrokerSnapshot]) -> &'static str {
     }
 }
 
-async fn add(admin: &Admin, namespace: Option<&str>, address: &Endpoint, json: bool) -> Result<(), Failure> {
-    let snapshot = admin.snapshot().await.map_err(failure)?;
-    let broker = snapshot.brokers.iter().find(|broker| broker.address == *address && broker.state.was_read());
-    let Some((store_id, broker)) = broker.and_then(|broker| Some((broker.store_id.as_ref()?, broker))) else {
-        let failure =
-            Failure::new("roster", format!("cannot add {address}: it is not an available broker of this fleet"));
-        return Err(failure.hint(format!("{} lists the brokers", suggest::command("doctor", &[]))));
-    };
-    let mut entry = RosterEntry::new(store_id, address.clone(), snapshot.taken_ms);
-    entry.unprocessed = broker.counts.unprocessed;
-    admin.update_roster(namespace, &entry).await.map_err(failure)?;
-    print_change(address, "added", json)
+async fn add(fleet: &Fleet, address: &Endpoint, json: bool) -> Result<(), Failure> {
+    let cannot = |why: &str| Failure::new("roster", format!("cannot add {address}: {why}"));
+    // The broker would become a fleet of its own.
+    if let Some(problem) = fleet.bootstrap_problem().await?.filter(|problem| problem.code() != "bootstrap_empty") {
+        return Err(caused_by(cannot("the fleet cannot be reached"), &problem));
+    }
+    match fleet.client.admin().add_to_roster(address).await {
+        Ok(()) => print_change(address, "added", json),
+        Err(Error::NoSuchBroker(_)) => Err(cannot("it is not an available broker of this fleet").hint(format!(
+            "a new server needs --bootstrap, and must accept the fleet's login and TLS settings; {} lists the brokers",
+            suggest::command("doctor", &[])
+        ))),
+        Err(error) => Err(failure(error)),
+    }
 }
 
 async fn remove(admin: &Admin, address: &Endpoint, json: bool) -> Result<(), Failure> {
@@ -101,6 +122,6 @@ fn print_change(address: &Endpoint, event: &str, json: bool) -> Result<(), Failu
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "passed to map_err")]
-fn failure(error: flota_core::driver::Error) -> Failure {
+fn failure(error: Error) -> Failure {
     Failure::new("roster", format!("cannot use the roster: {error}"))
 }

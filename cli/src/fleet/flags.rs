@@ -2,20 +2,16 @@
 
 use flota_tokio::BrokerUrl;
 
-use crate::args::FleetArgs;
+use crate::args::{FleetArgs, Urls};
 
 impl FleetArgs {
     /// The flags that were given, without the namespace, `--wait` and the credentials in URLs.
     pub(crate) fn repeated(&self) -> Vec<String> {
-        let brokers = self.brokers.iter().flat_map(|urls| {
-            let is_plain = !urls.as_str().contains(['@', '?']);
-            let parsed = BrokerUrl::parse_list(urls.as_str()).ok().filter(|_| !is_plain);
-            parsed.map_or_else(|| vec![urls.as_str().into()], |urls| urls.iter().map(without_login).collect())
-        });
         let to = &self.connection;
         let file = |path: &std::path::PathBuf| path.display().to_string();
         let values = [
-            ("broker", Some(brokers.collect::<Vec<String>>().join(",")).filter(|list| !list.is_empty())),
+            ("broker", list(&self.brokers)),
+            ("bootstrap", list(&self.bootstrap)),
             ("discover", self.discover.map(|address| address.to_string())),
             ("name", self.name.clone()),
             ("user", to.user.clone()),
@@ -30,6 +26,16 @@ impl FleetArgs {
         let flags = values.filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
         flags.chain(to.tls.then(|| "--tls".into())).collect()
     }
+}
+
+/// `None` if the flag was not given.
+fn list(flags: &[Urls]) -> Option<String> {
+    let urls = flags.iter().flat_map(|urls| {
+        let is_plain = !urls.as_str().contains(['@', '?']);
+        let parsed = BrokerUrl::parse_list(urls.as_str()).ok().filter(|_| !is_plain);
+        parsed.map_or_else(|| vec![urls.as_str().into()], |urls| urls.iter().map(without_login).collect())
+    });
+    Some(urls.collect::<Vec<String>>().join(",")).filter(|list| !list.is_empty())
 }
 
 fn without_login(url: &BrokerUrl) -> String {

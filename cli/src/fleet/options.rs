@@ -9,8 +9,9 @@ use flota_core::config::{ConfigError, Network};
 use flota_core::text::unquoted;
 use flota_tokio::Options;
 
-use crate::args::{ConnectionArgs, FleetArgs, Urls};
+use crate::args::{AnnounceArgs, ConnectionArgs, FleetArgs, Urls};
 use crate::error::Failure;
+use crate::variables::variable;
 
 /// The most brokers that a command tracks. Monitoring a larger fleet is a job for a service.
 const BROKERS_MAX: u32 = 1_024;
@@ -27,13 +28,10 @@ impl FleetArgs {
     }
 
     fn options_in(&self, environment: impl Fn(&str) -> Option<String>) -> Result<Options, Failure> {
-        let mut options = self.connection.options_for_fleet(
-            &self.brokers,
-            self.discover,
-            self.name.clone(),
-            &self.allow,
-            environment,
-        )?;
+        let by_flag = !self.brokers.is_empty() || !self.bootstrap.is_empty() || self.discover.is_some();
+        let mut flags = sources(by_flag, &self.brokers, self.discover);
+        flags.push(("FLOTA_BOOTSTRAP", "--bootstrap", by_flag.then(|| joined(&self.bootstrap))));
+        let mut options = self.connection.options_for_fleet(flags, self.name.clone(), &self.allow, environment)?;
         let config = options.config_mut();
         if let Some(wait) = self.wait {
             config.timing.send_init = wait;
@@ -42,40 +40,59 @@ impl FleetArgs {
     }
 }
 
-impl ConnectionArgs {
-    /// The options for the one server of `--redis`, whatever fleet the environment names.
-    pub(crate) fn options_for_server(&self, url: &str) -> Result<Options, Failure> {
-        let fleet =
-            vec![("FLOTA_BROKERS", "--redis", Some(url.to_string())), ("FLOTA_DISCOVER", "", Some(String::new()))];
-        self.options_in(fleet, |name| env::var(name).ok())
+impl AnnounceArgs {
+    /// The options for the one server of `--redis` and the bootstrap addresses, whatever fleet the environment names.
+    pub(crate) fn server_options(&self) -> Result<Options, Failure> {
+        let server = ("FLOTA_BROKERS", "--redis", Some(self.redis.as_str().into()));
+        self.options(vec![server, ("FLOTA_DISCOVER", "", Some(String::new()))], None)
     }
 
-    /// The options for the fleet that the flags `--broker`, `--discover`, `--name` and `--allow` select.
-    pub(crate) fn options_for_fleet(
+    /// The options for the other brokers of the fleet `name`. `discover` applies if no flag or variable selects brokers.
+    pub(crate) fn fleet_options(&self, name: &str, discover: Option<SocketAddr>) -> Result<Options, Failure> {
+        let (brokers, given) = (&self.drain.brokers, self.drain.discover);
+        let by_flag = !brokers.is_empty() || given.is_some();
+        let variables = ["FLOTA_BROKERS", "FLOTA_DISCOVER", "DISABLE_CLUSTER_MANAGER"];
+        let by_variable =
+            self.drain.drain_on_stop.is_some() && variables.into_iter().any(|name| variable(name).is_some());
+        self.options(
+            sources(by_flag || !by_variable, brokers, if by_flag { given } else { discover }),
+            Some(name.into()),
+        )
+    }
+
+    fn options(&self, mut flags: Vec<Override>, name: Option<String>) -> Result<Options, Failure> {
+        let by_flag = self.no_roster || !self.bootstrap.is_empty();
+        flags.push(("FLOTA_BOOTSTRAP", "--bootstrap", by_flag.then(|| joined(&self.bootstrap))));
+        self.connection.options_for_fleet(flags, name, &self.allow, |name| env::var(name).ok())
+    }
+}
+
+/// `--broker` and `--discover`. If the fleet is selected `by_flag`, they hide their variables.
+fn sources(by_flag: bool, brokers: &[Urls], discover: Option<SocketAddr>) -> Vec<Override> {
+    let discover = discover.map(|listen| listen.to_string()).unwrap_or_default();
+    vec![
+        ("FLOTA_BROKERS", "--broker", by_flag.then(|| joined(brokers))),
+        ("FLOTA_DISCOVER", "--discover", by_flag.then_some(discover)),
+    ]
+}
+
+fn joined(flags: &[Urls]) -> String {
+    flags.iter().map(Urls::as_str).collect::<Vec<_>>().join(",")
+}
+
+impl ConnectionArgs {
+    /// The options for the fleet that `flags`, `--name` and `--allow` select.
+    fn options_for_fleet(
         &self,
-        brokers: &[Urls],
-        discover: Option<SocketAddr>,
+        mut flags: Vec<Override>,
         name: Option<String>,
         allow: &[Network],
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Options, Failure> {
-        let by_flag = !brokers.is_empty() || discover.is_some();
-        let brokers: Vec<&str> = brokers.iter().map(Urls::as_str).collect();
-        let discover = discover.map(|listen| listen.to_string());
-        let fleet = vec![
-            ("FLOTA_BROKERS", "--broker", by_flag.then(|| brokers.join(","))),
-            ("FLOTA_DISCOVER", "--discover", by_flag.then(|| discover.unwrap_or_default())),
-            ("REDIS_BROADCAST_NAME", "--name", name),
-            ("FLOTA_ALLOW", "--allow", (!allow.is_empty()).then(String::new)),
-        ];
-        let mut options = self.options_in(fleet, environment)?;
-        let config = options.config_mut();
-        if let Some(discovery) = &mut config.discovery
-            && !allow.is_empty()
-        {
-            discovery.allow = allow.to_vec();
-        }
-        config.limits.brokers = BROKERS_MAX;
+        let allow = (!allow.is_empty()).then(|| allow.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+        flags.extend([("REDIS_BROADCAST_NAME", "--name", name), ("FLOTA_ALLOW", "--allow", allow)]);
+        let mut options = self.options_in(flags, environment)?;
+        options.config_mut().limits.brokers = BROKERS_MAX;
         Ok(options)
     }
 
@@ -178,6 +195,19 @@ mod tests {
         assert_eq!(brokers(&environment), "a:1");
         assert_eq!(environment.discovery.unwrap().name.as_deref(), Some("blue"));
         assert_eq!(brokers(&config("", &everything[2..])), "b:2");
+    }
+
+    #[test]
+    fn bootstrap_addresses_replace_the_other_sources_and_give_the_fleet_their_login() {
+        let others = [("FLOTA_BROKERS", "a:1"), ("FLOTA_DISCOVER", "on"), ("FLOTA_BOOTSTRAP", "b:2")];
+        let found = options("--bootstrap c:3,rediss://app:secret@d:4", &others).unwrap();
+        assert_eq!(format!("{:?}", found.bootstrap_addresses()), "[c:3, d:4]");
+        assert!(found.config().brokers.is_empty() && found.config().discovery.is_none());
+        assert_eq!(["c:3", "d:4", "e:5"].map(|at| found.uses_tls(&at.parse().unwrap())), [false, true, true]);
+        assert_eq!(found.config().credentials.as_ref().unwrap().password, "secret");
+        let own = config("--bootstrap redis://:secret@d", &[("FLOTA_PASSWORD", "fleet")]);
+        assert_eq!(own.credentials.unwrap().password, "fleet");
+        assert!(options("--broker c:3", &others).unwrap().bootstrap_addresses().is_empty());
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod support;
 
 mod announce;
 mod bodies;
+mod bootstrap;
 mod broadcast;
 mod calls;
 mod cold_start;

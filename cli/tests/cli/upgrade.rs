@@ -28,6 +28,27 @@ fn a_release_reads_data_written_by_this_build() {
 }
 
 #[test]
+fn a_bootstrap_address_leads_to_the_brokers_of_a_release_that_keeps_a_roster() {
+    for_each_release(|released| {
+        if !Command::new(released).args(["roster", "--help"]).output().unwrap().status.success() {
+            return;
+        }
+        let (servers, to) = (Redis::several(2, &[]), broadcast_address(free_udp_port()));
+        let start = |args: &[&str]| {
+            let mut command = Command::new(released);
+            command.args(args);
+            Running::of(command)
+        };
+        let _old = start(&["announce", "--redis", &servers[0].address(), "--to", &to]);
+        let _new = crate::bootstrap::join(&servers[1], &servers[0], &["--to", &to]);
+        eventually(|| start(&["roster", "--json", "--discover", &to]).ended().json().len(), |members| *members == 2);
+        for server in &servers {
+            eventually(|| crate::bootstrap::used(&server.address(), &[], &servers), |used| *used == [true, true]);
+        }
+    });
+}
+
+#[test]
 fn a_dev_log_of_a_release_opens_whole() {
     for_each_release(|released| {
         let folder = Folder::new();

@@ -7,8 +7,8 @@
 //! 2. If `--redis` is not a loopback address, that address is advertised. The name of another host is an error.
 //! 3. If every destination is a loopback address or `localhost`, the server's loopback address is advertised.
 //! 4. The candidates are this host's addresses, except loopback and link-local ones and those of interfaces that are
-//!    down. The preferences are, in order: a subnet that contains every IP address in `--to`; an interface that does
-//!    not lead to this host's containers or virtual machines, as `docker0`, `cni0` and `virbr0` do; IPv4.
+//!    down. The preferences are, in order: a subnet that contains every IP address in `--to` and `--bootstrap`; an
+//!    interface that does not lead to this host's containers or virtual machines, as `docker0`, `cni0` and `virbr0` do; IPv4.
 //!
 //! If several candidates remain, or none, the command exits with status 2 and lists the addresses.
 
@@ -37,7 +37,7 @@ pub(super) async fn choose(server: &Endpoint, to: &Destinations, json: bool) -> 
         None => match server_address(server, &local).await? {
             address if !address.is_loopback() => (address, "--redis names it".into()),
             address if to.are_loopback() => (address, "every destination is on this host".into()),
-            _ => of_host(&local, &to.fixed())?,
+            _ => of_host(&local, &to.neighbours())?,
         },
     };
     log(&format!("advertising {address} because {reason}; --advertise overrides this"), json);
@@ -119,7 +119,7 @@ fn of_host(local: &[Local], to: &[SocketAddr]) -> Result<(IpAddr, String), Failu
     candidates.dedup_by_key(|local| local.address());
     let why = match candidates[..] {
         [one] if is_beside_destinations(&one) => {
-            return Ok((one.address(), format!("it is in the subnet of --to, on {}", one.interface())));
+            return Ok((one.address(), format!("it is in the subnet of --to or --bootstrap, on {}", one.interface())));
         }
         [one] => return Ok((one.address(), format!("it is this host's only candidate, on {}", one.interface()))),
         [] => format!("this host has no address that other hosts can reach, only [{}]", listed(local)),

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use flota_tokio::Client;
+use flota_tokio::{Client, Endpoint};
 use tokio::task::JoinSet;
 
 use super::{dns, kubernetes, port, variable};
@@ -19,16 +19,18 @@ pub(super) struct Destinations {
     /// The values of `--to`, or the default broadcast address.
     listed: Vec<Destination>,
     pods: Option<kubernetes::Settings>,
+    /// The servers that get a roster entry instead of datagrams.
+    bootstrap: Vec<Endpoint>,
     port: u16,
     json: bool,
 }
 
 impl Destinations {
-    pub(super) fn new(args: &AnnounceArgs) -> Result<Self, Failure> {
+    pub(super) fn new(args: &AnnounceArgs, bootstrap: &[Endpoint]) -> Result<Self, Failure> {
         let port = port(variable("REDIS_BROADCAST_PORT").as_deref());
         let pods = args.kubernetes.then(|| kubernetes::Settings::new(args, port)).transpose()?;
         let mut listed = args.to.clone();
-        if listed.is_empty() && pods.is_none() {
+        if listed.is_empty() && pods.is_none() && bootstrap.is_empty() {
             listed.push(Destination::Address((Ipv4Addr::BROADCAST, port).into()));
         }
         let port = match listed.first().filter(|_| pods.is_none()) {
@@ -36,12 +38,22 @@ impl Destinations {
             Some(Destination::Name(_, port)) => *port,
             None => port,
         };
-        Ok(Self { listed, pods, port, json: args.json })
+        Ok(Self { listed, pods, bootstrap: bootstrap.to_vec(), port, json: args.json })
     }
 
     /// The port of the pods, or else of the first destination.
     pub(super) fn port(&self) -> u16 {
         self.port
+    }
+
+    pub(super) fn sends_datagrams(&self) -> bool {
+        !self.listed.is_empty() || self.pods.is_some()
+    }
+
+    /// The fixed destinations and the bootstrap addresses, without host names.
+    pub(super) fn neighbours(&self) -> Vec<SocketAddr> {
+        let servers = self.bootstrap.iter().filter_map(|at| if let Endpoint::Ip(at) = at { Some(*at) } else { None });
+        servers.chain(self.fixed()).collect()
     }
 
     /// The destinations that never change.
@@ -63,7 +75,11 @@ impl Destinations {
             Destination::Address(address) => address.ip().is_loopback(),
             Destination::Name(name, _) => name.eq_ignore_ascii_case("localhost"),
         };
-        self.pods.is_none() && self.listed.iter().all(is_loopback)
+        let is_local = |server: &Endpoint| match server {
+            Endpoint::Ip(address) => address.ip().is_loopback(),
+            Endpoint::Name(name, _) => name.eq_ignore_ascii_case("localhost"),
+        };
+        self.pods.is_none() && self.listed.iter().all(is_loopback) && self.bootstrap.iter().all(is_local)
     }
 
     /// Lists the destinations for the log.
@@ -71,7 +87,8 @@ impl Destinations {
         const SHOWN: usize = 10;
         let more = (self.listed.len() > SHOWN).then(|| format!("{} more", self.listed.len() - SHOWN));
         let listed = self.listed.iter().take(SHOWN).map(ToString::to_string).chain(more);
-        listed.chain(self.pods.iter().map(kubernetes::Settings::describe)).collect::<Vec<_>>().join(", ")
+        let roster = self.bootstrap.first().map(|server| format!("the fleet of {server}"));
+        listed.chain(self.pods.iter().map(kubernetes::Settings::describe)).chain(roster).collect::<Vec<_>>().join(", ")
     }
 
     /// Starts one task for each name and one for the pods. They update `client` until the result is dropped.

@@ -2,13 +2,13 @@
 //!
 //! They are tracked from the start, so that a wrong password or key is logged long before the drain needs them.
 
-use std::env;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use flota_core::config::Announce;
 use flota_tokio::{BrokerInfo, BrokerUrl, Client, Endpoint, Options};
 
+use super::destinations::Destinations;
 use super::server::{Server, connect_quietly};
 use super::variable;
 use crate::args::AnnounceArgs;
@@ -23,25 +23,22 @@ const ANSWER: Duration = Duration::from_secs(4);
 #[derive(Debug)]
 pub(super) struct Peers {
     client: Client,
-    /// The settings for the server and the configured brokers, without discovery.
+    /// The settings for the server and the configured brokers, without discovery and bootstrap addresses.
     options: Options,
     /// The addresses of the announced server.
     own: [Endpoint; 2],
 }
 
 impl Peers {
-    /// `port` is the port that announcements are sent to.
     pub(super) async fn connect(
         args: &AnnounceArgs,
         server: &Server,
         what: &Announce,
-        port: u16,
+        to: &Destinations,
     ) -> Result<Self, Failure> {
-        let (flags, name) = (&args.drain, Some(what.name.clone()));
-        let environment = |name: &str| env::var(name).ok();
+        let (flags, port) = (&args.drain, to.port());
         let mut options =
-            args.connection.options_for_fleet(&flags.brokers, flags.discover, name, &flags.allow, environment)?;
-        options.config_mut().service = Some(super::SERVICE.into());
+            fleet_options(args, what, to.sends_datagrams().then(|| (Ipv4Addr::UNSPECIFIED, port).into()))?;
         check_databases(args, server.url())?;
         let has_address = flags.discover.is_some() || variable("FLOTA_DISCOVER").is_some_and(|text| text.contains(':'));
         if let Some(discovery) = options.config_mut().discovery.as_mut().filter(|_| !has_address) {
@@ -54,6 +51,7 @@ impl Peers {
             drop(tokio::spawn(warn_if_alone(client.clone(), own.clone(), discovery.listen, wait)));
         }
 
+        options = options.bootstrap_from([]);
         if !options.config().brokers.contains(server.address()) {
             options = options.brokers([server.url().clone()])?;
         }
@@ -116,6 +114,20 @@ impl Peers {
             states => format!("no other broker can take messages: {states}"),
         }
     }
+}
+
+/// The options for a client of all brokers. `discover` is where it listens by default.
+pub(super) fn fleet_options(
+    args: &AnnounceArgs,
+    what: &Announce,
+    discover: Option<SocketAddr>,
+) -> Result<Options, Failure> {
+    let mut options = args.fleet_options(&what.name, discover)?;
+    options.config_mut().service = Some(super::SERVICE.into());
+    // A server that has kept its data knows the fleet, even if every bootstrap address has died.
+    let mut servers = options.bootstrap_addresses().to_vec();
+    servers.extend((!servers.is_empty()).then(|| what.advertise.clone()));
+    Ok(options.bootstrap_from(servers))
 }
 
 /// Brokers that announce only to services would otherwise learn of the mistake when they stop.

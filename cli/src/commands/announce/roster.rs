@@ -61,15 +61,14 @@ impl Roster {
         Self { task: tokio::spawn(writer.clone().run()).abort_handle(), writer }
     }
 
-    /// Connects to the brokers that are announced to `broadcast`. A socket on that address cannot take a unicast
-    /// announcement away from a service on this host.
-    pub(super) async fn discover(args: &AnnounceArgs, what: &Announce, broadcast: SocketAddr) -> Option<Client> {
-        let (name, environment) = (Some(what.name.clone()), |name: &str| std::env::var(name).ok());
-        let client = async {
-            let mut options = args.connection.options_for_fleet(&[], Some(broadcast), name, &[], environment)?;
-            options.config_mut().service = Some(super::SERVICE.into());
-            connect_quietly(options).await
-        };
+    /// Connects to the brokers that are in the roster, or are announced to `broadcast`. A socket on that address cannot take a
+    /// unicast announcement away from a service on this host.
+    pub(super) async fn discover(
+        args: &AnnounceArgs,
+        what: &Announce,
+        broadcast: Option<SocketAddr>,
+    ) -> Option<Client> {
+        let client = async { connect_quietly(super::peers::fleet_options(args, what, broadcast)?).await };
         client.await.inspect_err(|failure| tracing::info!("keeping no roster: {}", failure.in_one_line())).ok()
     }
 
@@ -151,8 +150,9 @@ impl Writer {
     }
 }
 
-fn ready(fleet: &[BrokerInfo]) -> Vec<BrokerId> {
-    fleet.iter().filter(|broker| broker.ready).map(|broker| broker.id).collect()
+/// The ready brokers, each with whether it has departed.
+fn ready(fleet: &[BrokerInfo]) -> Vec<(BrokerId, bool)> {
+    fleet.iter().filter(|broker| broker.ready).map(|broker| (broker.id, broker.leaving)).collect()
 }
 
 /// Fills in an entry from the contents of one namespace. `is_quiet`: every producer has noticed a drain.

@@ -49,9 +49,9 @@ impl Shutdown {
         to: &Destinations,
     ) -> Result<Self, Failure> {
         let url = flota_tokio::BrokerUrl::parse_list(args.redis.as_str())?.swap_remove(0);
-        let server = Arc::new(Server::connect(url, options.clone()).await?);
+        let server = Arc::new(Server::connect(url, options.clone().bootstrap_from([])).await?);
         let drain = match args.drain.drain_on_stop {
-            Some(limit) => Some((Peers::connect(args, &server, what, to.port()).await?, limit)),
+            Some(limit) => Some((Peers::connect(args, &server, what, to).await?, limit)),
             None => None,
         };
         if let Some((_, limit)) = drain.as_ref().filter(|(_, limit)| *limit < PRODUCERS_NOTICE) {
@@ -63,8 +63,8 @@ impl Shutdown {
         let fleet = match (&drain, to.broadcast()) {
             _ if args.no_roster => None,
             (Some((peers, _)), _) => Some(peers.client().clone()),
-            (None, Some(broadcast)) => Roster::discover(args, what, broadcast).await,
-            (None, None) => None,
+            (None, None) if options.bootstrap_addresses().is_empty() => None,
+            (None, broadcast) => Roster::discover(args, what, broadcast).await,
         };
         let roster = fleet.map(|fleet| Roster::start(fleet, &server, what));
         let (name, json) = (what.advertise.clone(), args.json);

@@ -1,0 +1,179 @@
+//! `--bootstrap` on real servers. `sim/tests/sim/apps/bootstrap.rs` covers partitions and stale copies.
+
+mod trust;
+
+use std::collections::BTreeSet;
+
+use crate::support::{Redis, Running, Said, eventually, require_redis, run, stream_of};
+
+const ROSTER: &str = "streaming:mq:roster";
+
+/// Starts an announcer for `server`, and waits until `via` lists it.
+pub(crate) fn join(server: &Redis, via: &Redis, flags: &[&str]) -> Running {
+    let announcer = announce(server, &via.address(), flags);
+    until_listed(via, server, "up");
+    announcer
+}
+
+fn announce(server: &Redis, via: &str, flags: &[&str]) -> Running {
+    Running::start(&[&["announce", "--redis", &server.address(), "--bootstrap", via], flags].concat())
+}
+
+fn until_listed(on: &Redis, server: &Redis, state: &str) {
+    let field = format!("@{} imq-broker", server.address());
+    eventually(|| on.ask(&["HGET", ROSTER, &field]).concat(), |entry| entry.split(' ').nth(1) == Some(state));
+}
+
+fn through(via: &str, args: &[&str]) -> Said {
+    run(&[args, &["--bootstrap", via]].concat(), "x\n".repeat(60).as_bytes())
+}
+
+/// Sends 60 messages, and returns which of the servers got some.
+pub(crate) fn used(via: &str, flags: &[&str], servers: &[Redis]) -> Vec<bool> {
+    let sent = through(via, &[&["send", "orders"], flags].concat()).succeeded().text();
+    servers.iter().map(|server| sent.contains(&server.address())).collect()
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn without_udp_every_broker_is_replaced_under_load_and_no_message_is_lost() {
+    use std::io::Write;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    require_redis!();
+    let rules = "table inet t { chain c { type filter hook output priority 0; meta l4proto udp counter drop; }; }";
+    crate::isolation::in_namespace(&format!("ip link set lo up && nft '{rules}'"), || {
+        let (mut old, new) = (Redis::several(2, &[]), Redis::several(2, &[]));
+        let leaving: Vec<Running> = old.iter().map(|server| join(server, &old[0], &["--drain-on-stop=120s"])).collect();
+        let first = format!("--bootstrap={}", old[0].address());
+        let workers = [(); 4].map(|()| Running::start(&["consume", "orders", "-g", "g", "--namespace=shop", &first]));
+        let (input, pipe) = std::io::pipe().unwrap();
+        let producer = Running::reading(crate::support::flota(&["send", "orders", "--namespace=shop", &first]), input);
+        run(&["send", "unread", &first], "x\n".repeat(100).as_bytes()).succeeded();
+
+        let sent = AtomicUsize::new(0);
+        let send = || (0..10).for_each(|_| writeln!(&pipe, "{}", sent.fetch_add(1, Ordering::Relaxed)).unwrap());
+        let handled = || workers.iter().flat_map(Running::lines).collect::<BTreeSet<String>>().len();
+        let _announcers = crate::support::repeating(send, || {
+            let third = join(&new[0], &old[1], &[]);
+            leaving.iter().for_each(|announcer| announcer.signal("TERM"));
+            for (announcer, server) in leaving.into_iter().zip(&mut old) {
+                announcer.ended_after(std::time::Duration::from_secs(130)).succeeded();
+                server.kill();
+            }
+            let fourth = join(&new[1], &new[0], &[]);
+            eventually(|| new[1].text(&["INFO", "commandstats"]).contains("cmdstat_xadd"), |is_used| *is_used);
+            [third, fourth]
+        });
+        drop(pipe);
+        producer.ended().succeeded();
+        eventually(handled, |handled| *handled == sent.load(Ordering::Relaxed));
+        assert_eq!(new[0].count(&["XLEN", &stream_of("unread")]), 100);
+        let rules = std::process::Command::new("nft").args(["list", "ruleset"]).output().unwrap();
+        assert!(String::from_utf8_lossy(&rules.stdout).contains("packets 0 "), "a datagram was sent: {rules:?}");
+    });
+}
+
+#[test]
+fn a_managed_server_joins_by_command_and_leaves_by_a_drain() {
+    require_redis!();
+    let servers = Redis::several(2, &[]);
+    let [a, b] = [0, 1].map(|at| servers[at].address());
+    assert_eq!(through("127.0.0.1:1", &["roster", "add", &b]).code(), 1, "it would be a fleet of its own");
+    assert!(through(&a, &["send", "orders"]).succeeded().err.contains("is not in the roster"));
+    through(&a, &["roster", "add", &a]).succeeded();
+    through(&a, &["roster", "add", &b]).succeeded();
+    assert_eq!(used(&b, &["--namespace=new"], &servers), [true, true]);
+    assert_eq!(through(&a, &["roster", "--json", "--namespace=newer"]).json().len(), 2);
+
+    // Without announcers, the clients repair a wiped copy.
+    let watch = Running::start(&["watch", "--json", "--bootstrap", &a]);
+    watch.until(|line| line["address"] == *b);
+    servers[0].text(&["DEL", ROSTER]);
+    until_listed(&servers[0], &servers[1], "up");
+
+    through(&a, &["drain", &b, "--move"]).succeeded();
+    assert_eq!(through(&a, &["roster", "--json"]).json().len(), 1);
+    assert_eq!(used(&b, &["--namespace=newer"], &servers), [true, false]);
+    // The messages of a namespace that was not drained are still read.
+    through(&a, &["consume", "orders", "-g", "g", "--namespace=new", "--max=60"]).succeeded();
+    through(&a, &["drain", &b, "--cancel"]).succeeded();
+    assert_eq!(used(&a, &[], &servers), [true, true]);
+}
+
+#[test]
+fn after_a_failover_the_old_primary_still_leads_to_the_fleet() {
+    require_redis!();
+    let servers = Redis::several(2, &["--repl-diskless-sync-delay", "0"]);
+    let old = servers[0].address();
+    servers[1].text(&["REPLICAOF", "127.0.0.1", &servers[0].address.port().to_string()]);
+    let _announcers = [join(&servers[0], &servers[0], &[]), announce(&servers[1], &old, &[])];
+    let worker = Running::start(&["consume", "orders", "-g", "g", "--json", "--bootstrap", &old]);
+    until_listed(&servers[1], &servers[0], "up");
+    assert_eq!(used(&servers[1].address(), &[], &servers), [true, false]);
+    eventually(|| servers[0].text(&["INFO", "replication"]), |info| info.contains("state=online"));
+    assert_eq!(servers[0].text(&["FAILOVER"]), "OK");
+    until_listed(&servers[0], &servers[1], "up");
+    until_listed(&servers[0], &servers[0], "down");
+    through(&old, &["send", "orders", "after"]).succeeded();
+    worker.until(|line| line["body"] == "after");
+}
+
+#[test]
+fn a_dead_broker_expires_and_can_be_removed() {
+    require_redis!();
+    let mut servers = Redis::several(2, &[]);
+    let [a, b] = [0, 1].map(|at| servers[at].address());
+    let _announcer = join(&servers[0], &servers[0], &[]);
+    drop(join(&servers[1], &servers[0], &[]));
+    let watch = Running::start(&["watch", "--json", "--bootstrap", &a]);
+    servers[1].kill();
+    watch.until(|line| line["event"] == "expired" && line["address"] == *b);
+    until_listed(&servers[0], &servers[1], "lost");
+    through(&a, &["roster", "remove", &b]).succeeded();
+    until_listed(&servers[0], &servers[1], "gone");
+    through(&format!("{b},{a}"), &["doctor"]).succeeded();
+}
+
+#[test]
+fn single_sends_use_every_broker_and_a_host_name_is_no_further_one() {
+    require_redis!();
+    let servers = Redis::several(2, &[]);
+    let _announcers = [0, 1].map(|at| join(&servers[at], &servers[0], &[]));
+    let name = format!("localhost:{}", servers[0].address.port());
+    (0..24).for_each(|_| drop(through(&name, &["send", "orders", "x"]).succeeded()));
+    assert!(servers.iter().all(|server| server.count(&["XLEN", &stream_of("orders")]) > 0));
+    let roster = through(&name, &["roster", "--json"]).succeeded();
+    assert_eq!((roster.json().len(), roster.err.as_str()), (2, ""));
+}
+
+#[test]
+fn a_user_who_is_confined_to_a_new_namespace_finds_the_fleet() {
+    require_redis!();
+    let servers = Redis::several(2, &["--user", "shop", "on", ">secret", "~shop:*", "+@all"]);
+    let _announcers = [0, 1].map(|at| join(&servers[at], &servers[0], &[]));
+    let url = format!("redis://shop:secret@{}", servers[0].address());
+    let worker = Running::start(&["consume", "orders", "-g", "g", "--max=1", "--namespace=shop", "--bootstrap", &url]);
+    eventually(|| servers[1].text(&["CLIENT", "LIST"]).contains("user=shop"), |is_found| *is_found);
+    assert_eq!(used(&url, &["--namespace=shop"], &servers), [true, true]);
+    worker.ended().succeeded();
+}
+
+#[test]
+fn failures_name_the_address_and_the_cause() {
+    require_redis!();
+    let server = Redis::start();
+    let _announcer = join(&server, &server, &[]);
+    let address = server.address();
+    for (via, flag, code, cause) in [
+        ("127.0.0.1:1".into(), "--wait=3", 1, "127.0.0.1:1: Connection refused"),
+        (format!("redis://nobody:secret@{address}"), "--wait=1h", 1, "WRONGPASS"),
+        (address.clone(), "--name=other", 1, "it has another fleet name"),
+        (format!("redis://{address}/2"), "--json", 2, "uses database 0"),
+        ("redis://:secret@a:0".into(), "--json", 2, "--bootstrap"),
+    ] {
+        let said = through(&via, &["send", "orders", "x", "--wait=3", flag]);
+        assert!(said.code() == code && said.err.contains(cause) && !said.err.contains("secret"), "{said:?}");
+    }
+    announce(&Redis::start(), "127.0.0.1:1", &[]).until_said("cannot list the broker at any bootstrap address");
+}

@@ -165,6 +165,13 @@ impl Env {
         self.inject(Kind::Partition { broker: None }, self.shared.fleet.process(service, instance), duration);
     }
 
+    /// Blocks all traffic between an instance of a service and one broker, including its replica.
+    #[track_caller]
+    pub fn partition_from(&self, service: &str, instance: u32, broker: u32, duration: Duration) {
+        let broker = Some(self.shared.fleet.broker(broker));
+        self.inject(Kind::Partition { broker }, self.shared.fleet.process(service, instance), duration);
+    }
+
     /// Kills a broker's process, and starts it again with all its data after `down`.
     #[track_caller]
     pub fn crash_broker(&self, broker: u32, down: Duration) {

@@ -11,11 +11,12 @@ pub(super) fn prefixed(extensions: &Extensions, key: &str) -> String {
     extensions.namespace.as_ref().map_or_else(|| key.to_string(), |name| format!("{name}:{key}"))
 }
 
-/// Fails the run if a broker holds a key outside the namespace.
+/// Fails the run if a broker holds a key outside the namespace, other than the roster that all namespaces share.
 pub(super) fn check(extensions: &Extensions, db: &Db) {
     let Some(name) = &extensions.namespace else { return };
     // Keys are sorted, so all others share the prefix of the first and the last.
-    for (key, _) in db.items().next().into_iter().chain(db.items().last()) {
+    let keys = || db.items().map(|(key, _)| key).filter(|key| *key != "streaming:mq:roster");
+    for key in keys().next().into_iter().chain(keys().last()) {
         assert!(bare(name, key).is_some(), "the key {key:?} is outside the namespace {name}");
     }
 }

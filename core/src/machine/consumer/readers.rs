@@ -1,5 +1,6 @@
 //! A subscription's readers, and how they follow stores as brokers appear, disappear and change address.
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -14,6 +15,8 @@ use crate::time::Mono;
 
 /// The most detached readers that are kept only for their settlements, in case their stores return.
 const REMEMBERED: usize = 16;
+/// The most stores whose unfinished recovery is remembered after their reader was replaced.
+const UNRECOVERED: usize = 256;
 
 /// A subscription's readers. Deliveries and tasks refer to a reader by its index, which is named `at` in this module
 /// tree.
@@ -21,6 +24,8 @@ const REMEMBERED: usize = 16;
 pub(super) struct Readers {
     all: Vec<Reader>,
     by_broker: Table<BrokerId, u32>,
+    /// The stores that may hold entries under this consumer's name and have no reader. No other consumer would claim them.
+    unrecovered: VecDeque<Identity>,
 }
 
 impl Readers {
@@ -82,8 +87,16 @@ impl Readers {
     }
 
     /// Adds a reader, reusing the index of a vacant or evicted one if possible.
-    fn insert(&mut self, reader: Reader) -> u32 {
+    fn insert(&mut self, mut reader: Reader) -> u32 {
+        if let Some(at) = self.unrecovered.iter().position(|store| store.shares_store(reader.session.identity())) {
+            self.unrecovered.remove(at);
+            reader.claims.start_recovery();
+        }
         let at = self.position(Reader::is_vacant).or_else(|| self.evictable()).unwrap_or(self.indices().end);
+        if let Some(old) = self.get(at).filter(|old| old.claims.is_recovering() || !old.outbox.is_empty()) {
+            self.unrecovered.push_front(old.session.identity().clone());
+            self.unrecovered.truncate(UNRECOVERED);
+        }
         match self.get_mut(at) {
             Some(old) => *old = reader,
             None => self.all.push(reader),

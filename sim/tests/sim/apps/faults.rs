@@ -284,3 +284,27 @@ fn a_failover_soon_after_a_long_restart_loses_no_send() {
         apps.run().unwrap();
     }
 }
+
+/// The worker forgets the broker, and a new broker takes the place of its reader. On a busy stream, a claim scan notices the
+/// message only if it precedes the first read, which depends on the seed.
+#[test]
+fn a_message_in_a_lost_reply_is_recovered_when_its_forgotten_broker_returns() {
+    let build = |seed| {
+        let log = Log::default();
+        let handled = log.clone();
+        let apps = Apps::new(seed)
+            .spare_brokers(1)
+            .service("billing", 1, |client, env| worker(client, env, log, Duration::ZERO));
+        apps.test(async move |client, env| {
+            sleep(5 * SECOND / 2).await;
+            env.partition_from("billing", 0, 0, 12 * SECOND);
+            client.topic("orders").send("lost").await?;
+            sleep(10 * SECOND).await;
+            env.start_broker(1);
+            send_orders(&client, 60).await?;
+            assert_eq!(handled.count("lost"), 1);
+            Ok(())
+        })
+    };
+    check(0..16, build).unwrap();
+}

@@ -129,7 +129,10 @@ impl Fleet {
                 let failed_otherwise = |broker: &BrokerInfo| broker.unready.is_some() && !is_rejected(broker);
                 any_ready(fleet) || fleet.iter().any(failed_otherwise) || all_rejected(fleet)
             };
-            self.unless_rejected(self.until(deadline, is_decided)).await?;
+            tokio::select! {
+                decided = self.until(deadline, is_decided) => drop(decided?),
+                failed = self.watch_bootstrap(true) => failed?,
+            }
             self.first_ready(Instant::now()).await?;
         }
         Ok(())
@@ -139,8 +142,10 @@ impl Fleet {
     async fn first_ready(&self, deadline: Instant) -> Result<bool, Failure> {
         let is_fixed = self.config.discovery.is_none();
         let is_hopeless = |fleet: &[BrokerInfo]| is_fixed && all_rejected(fleet);
-        let is_ready =
-            self.unless_rejected(self.until(deadline, |fleet| any_ready(fleet) || is_hopeless(fleet))).await?;
+        let is_ready = tokio::select! {
+            is_ready = self.until(deadline, |fleet| any_ready(fleet) || is_hopeless(fleet)) => is_ready?,
+            Err(rejected) = self.watch_bootstrap(false) => return Err(rejected),
+        };
         if is_hopeless(&self.client.fleet()) {
             let failure = Failure::new("no_broker", "no broker can be used with these settings");
             return Err(explain(failure, &self.config, &self.client.inspect().await?, &[]));
@@ -148,22 +153,24 @@ impl Fleet {
         Ok(is_ready)
     }
 
-    /// Runs `wait`, but fails as soon as every bootstrap address has rejected a client that has no other source of brokers.
-    async fn unless_rejected(&self, wait: impl Future<Output = Result<bool, Failure>>) -> Result<bool, Failure> {
-        let rejection = async {
-            loop {
-                tokio::time::sleep(REJECTION_POLL).await;
-                if let Some(problem) = self.bootstrap_problem().await?.filter(|it| it.code() == "bootstrap_rejected") {
+    /// Fails once every bootstrap address has rejected a client that has no other source of brokers. Returns only if it
+    /// `ends_early`, and they have failed in another way.
+    async fn watch_bootstrap(&self, ends_early: bool) -> Result<(), Failure> {
+        if !self.bootstraps || self.discovers() || !self.config.brokers.is_empty() {
+            return pending().await;
+        }
+        loop {
+            tokio::time::sleep(REJECTION_POLL).await;
+            match self.bootstrap_problem().await? {
+                Some(problem) if problem.code() == "bootstrap_rejected" => {
                     return Err(caused_by(
                         Failure::new("no_broker", "no broker can be used with these settings"),
                         &problem,
                     ));
                 }
+                Some(_) if ends_early => return Ok(()),
+                _ => {}
             }
-        };
-        tokio::select! {
-            result = wait => result,
-            result = rejection, if self.bootstraps && !self.discovers() && self.config.brokers.is_empty() => result,
         }
     }
 

@@ -15,6 +15,7 @@ mod tests;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use self::copy::Count;
 pub(crate) use self::copy::RosterCopy;
@@ -35,7 +36,7 @@ const MAX_COUNTED: usize = 256;
 /// overrules the observations that it has not seen yet.
 const OWNER_STEP: u64 = 100;
 /// A count that is this much newer than a departure comes from a later announcer, which writes no listing.
-const SUCCESSOR_MS: u64 = 60_000;
+const SUCCESSOR_MS: u64 = 2_000;
 /// An announcer's first count can arrive this much sooner than its listing.
 const LISTING_LAG_MS: u64 = 2_000;
 
@@ -96,17 +97,14 @@ impl Membership {
     }
 
     pub(crate) fn state(&self, address: &Endpoint) -> Option<State> {
-        let count = self.counts.get(address);
-        let Some(listing) = self.listings.get(address) else {
-            return count.map(|count| if count.is_member { State::Up } else { State::Left });
-        };
-        let is_later = |count: &Count| count.is_member && count.ms > listing.version().saturating_add(SUCCESSOR_MS);
-        Some(if count.is_some_and(is_later) { State::Up } else { listing.state() })
+        // A count is kept only while it is newer than the listing.
+        let (count, listed) = (self.counts.get(address), self.listings.get(address).map(Listing::state));
+        if count.is_some_and(|count| count.is_member) { Some(State::Up) } else { listed.or(count.map(|_| State::Left)) }
     }
 
     /// Whether some member is known only from its count.
     pub(crate) fn relies_on_counts(&self) -> bool {
-        self.counts.keys().any(|address| self.state(address) == Some(State::Up))
+        self.counts.values().any(|count| count.is_member)
     }
 
     /// Accepts the entries of `copy` that are newer than the known ones.
@@ -117,13 +115,18 @@ impl Membership {
         };
         copy.malformed().for_each(|field| refuse(Refusal::Malformed, &field));
         let mut members = self.members();
-        for listing in copy.listings() {
+        // If the copy exceeds a limit, the likeliest members come first.
+        let is_likely = |at| self.rules.given.contains(at) || (copy.has_count(at) && copy.version_of(at).is_some());
+        let (mut listings, mut counts) = (Vec::from_iter(copy.listings()), Vec::from_iter(copy.counts()));
+        listings.sort_by_cached_key(|listing| Reverse((is_likely(listing.address()), listing.version())));
+        counts.sort_by_cached_key(|(address, count)| Reverse((is_likely(address), count.ms)));
+        for listing in listings {
             match self.accept(listing, &mut members) {
                 Err(why) if !listing.state().has_departed() => refuse(why, listing.address()),
                 _ => {}
             }
         }
-        for (address, count) in copy.counts() {
+        for (address, count) in counts {
             match self.accept_count(address, count, copy) {
                 Err(Refusal::Unsigned) if now_ms.abs_diff(count.ms) < LISTING_LAG_MS && copy.has_listings() => {}
                 Err(why) if count.is_member => refuse(why, address),
@@ -171,13 +174,15 @@ impl Membership {
         let is_pruned = |it: &&Listing| !self.listings.contains_key(it.address()) && self.check(it).is_ok();
         let surplus = departed().count().saturating_sub(MAX_DEPARTED);
         // Processes with different rules keep different departures, and must not undo each other's repairs.
-        let has_room = departed().count() < MAX_DEPARTED;
+        let oldest = departed().map(Listing::version).min().filter(|_| departed().count() >= MAX_DEPARTED);
         let is_news = |listing: &&Listing| match copy.stored(listing) {
             Some(stored) => stored < *listing,
-            None => has_room || !listing.state().has_departed(),
+            None => Some(listing.version()) > oldest || !listing.state().has_departed(),
         };
         let news = self.listings.values().filter(is_news).filter(|listing| self.check(listing).is_ok());
-        copy.update(key, news, departed().filter(is_pruned).take(surplus), is_listed)
+        let mut obsolete: Vec<&Listing> = departed().collect();
+        obsolete.sort();
+        copy.update(key, news, obsolete.into_iter().take(surplus).filter(is_pruned), is_listed)
     }
 
     /// The number of listings of brokers that have not departed.

@@ -25,7 +25,8 @@ use super::values::{count, seconds};
 /// Announcements are broadcast to the local network, unless --bootstrap, --to or --kubernetes is given.
 /// REDIS_BROADCAST_PORT sets the port for broadcast and for pods; the default is 63000.
 ///
-/// Unless --advertise has a port, the server's plaintext port is announced, or its TLS port if plaintext is off.
+/// Unless --advertise has a port, the server's plaintext port is announced, or its TLS port if plaintext is off or
+/// --bootstrap uses TLS.
 /// REDIS_BROADCAST_TLS=1 announces only the TLS port, and =0 only the plaintext port. The --tls flags apply to the
 /// announcer's own connection.
 #[derive(Debug, Args)]
@@ -66,6 +67,9 @@ pub(crate) struct AnnounceArgs {
     ///
     /// The service account needs `list` on pods, and should have `watch`. Without `watch`, the announcer lists the pods
     /// every 1 to 5 seconds, or every REDIS_BROADCAST_PODS_REFRESH seconds. Outside a pod, set KUBECONFIG.
+    ///
+    /// Before the first list of pods, rejected credentials, a missing permission or a missing namespace end the announcer with
+    /// status 1. Later failures are warnings. The status is 2 if the cluster, namespace or selector is unset or invalid.
     #[arg(long)]
     pub(crate) kubernetes: bool,
     /// Announce only to the pods that match this label selector, as in `kubectl get pods --selector` [default: all pods]

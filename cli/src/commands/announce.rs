@@ -49,8 +49,11 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
         return Err(Failure::usage("--redis lists more than one server").hint("run one announcer for each server"));
     };
     warn_of_image_variables(args);
-    let preference = preference(variable("REDIS_BROADCAST_TLS").as_deref());
     let destinations = Destinations::new(args, options.bootstrap_addresses())?;
+    // Clients with the same bootstrap addresses use TLS for this broker too.
+    let needs_tls =
+        !destinations.sends_datagrams() && options.bootstrap_addresses().iter().any(|at| options.uses_tls(at));
+    let preference = preference(variable("REDIS_BROADCAST_TLS").as_deref()).or(needs_tls.then_some(true));
     let mut signals = Signals::new()?;
     let what = tokio::select! {
         end = signals.next() => return Ok(end),

@@ -100,7 +100,8 @@ async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert
             transport: Transport::Plain,
         };
         let config = flota_tokio::Config { brokers: vec![broker.address().into()], ..Default::default() };
-        let mut options = flota_tokio::Options::from(config);
+        let first = members.first().map_or(&broker, |first: &Member| &first.broker).address();
+        let mut options = flota_tokio::Options::from(config).bootstrap_from([first.into()]);
         if let Some(file) = crate::signatures::key_file(args.announce_key_file.as_deref()) {
             options = options.announce_key_file(file);
         }

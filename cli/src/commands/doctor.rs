@@ -7,7 +7,8 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use flota_tokio::diagnostic::Level;
-use flota_tokio::{Admin, BrokerInfo, BrokerState, Error, Finding, Snapshot};
+use flota_tokio::{Admin, BrokerInfo, BrokerState, Diagnostics, Error, Finding, Snapshot};
+use futures_util::FutureExt;
 use serde::{Serialize, Serializer};
 use tokio::time::{sleep, timeout};
 
@@ -50,6 +51,7 @@ async fn examine(args: &DoctorArgs) -> Outcome {
     let expected = args.expect_brokers.map_or(0, NonZeroUsize::get);
     // The client's warnings would repeat the findings.
     let fleet = Fleet::connect_quietly(options).await?;
+    let diagnostics = fleet.client.diagnostics();
     let mut monitor = fleet.monitor(&args.prefix)?;
     // The snapshot waits for the other brokers.
     drop(timeout(wait, fleet.client.until(|brokers| brokers.len() >= expected.max(1))).await);
@@ -71,6 +73,7 @@ async fn examine(args: &DoctorArgs) -> Outcome {
         findings = doctor.examine(&snapshot).await;
     }
     let mut lines: Vec<Line> = findings.iter().map(Line::from).collect();
+    lines.extend(roster_warnings(diagnostics));
     explain_no_broker(&fleet, &snapshot, &mut lines).await?;
     let printed = if args.json {
         lines.iter().try_for_each(output::json)
@@ -82,6 +85,22 @@ async fn examine(args: &DoctorArgs) -> Outcome {
     // The verdict stands even if the reader has left, as in `flota doctor | head`.
     printed.or_else(|failure| if failure.is_broken_pipe() { Ok(()) } else { Err(failure) })?;
     Ok(if lines.iter().any(|line| line.level >= Level::Error) { End::FoundErrors } else { End::Done })
+}
+
+/// This client's warnings about brokers that it does not use.
+fn roster_warnings(mut diagnostics: Diagnostics) -> impl Iterator<Item = Line> {
+    let queued = std::iter::from_fn(move || diagnostics.next().now_or_never()?);
+    queued.filter(|warning| ["roster_entry_refused", "bootstrap_unlisted"].contains(&warning.code())).map(|warning| {
+        Line {
+            level: Level::Warn,
+            code: warning.code(),
+            broker: None,
+            topic: None,
+            group: None,
+            message: warning.message().into(),
+            hint: warning.remedy().unwrap_or_default().into(),
+        }
+    })
 }
 
 /// Whether the roster has every broker, so that one that died would be noticed.

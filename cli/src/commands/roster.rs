@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use flota_tokio::{Admin, BrokerSnapshot, BrokerState, Endpoint, Error, RosterEntry, RosterState};
+use flota_tokio::{Admin, BrokerInfo, BrokerSnapshot, BrokerState, Endpoint, Error, Options, RosterEntry, RosterState};
 use serde_json::json;
 
 use crate::args::{RosterArgs, RosterCommand};
@@ -14,17 +14,20 @@ use crate::suggest;
 
 pub(crate) async fn run(args: &RosterArgs) -> Outcome {
     interruptible(async {
-        let mut options = args.common().fleet.options()?;
+        let options = args.common().fleet.options()?;
         let bootstraps = !options.bootstrap_addresses().is_empty();
-        if let Some(RosterCommand::Add(new)) = args.command.as_ref().filter(|_| bootstraps) {
-            options.config_mut().brokers.push(new.address.clone());
-        }
-        let fleet = Fleet::connect_as(options).await?;
-        fleet.wait_for_announced().await?;
+        let fleet = match &args.command {
+            Some(RosterCommand::Add(new)) if bootstraps => connect_with(&new.address, options).await?,
+            _ => {
+                let fleet = Fleet::connect_as(options).await?;
+                fleet.wait_for_announced().await?;
+                fleet
+            }
+        };
         let (admin, json) = (fleet.client.admin(), args.common().json);
         match &args.command {
             None | Some(RosterCommand::List(_)) => list(&admin, bootstraps, json).await?,
-            Some(RosterCommand::Add(args)) => add(&fleet, &args.address, json).await?,
+            Some(RosterCommand::Add(args)) => add(&admin, &args.address, json).await?,
             Some(RosterCommand::Remove(args)) => remove(&admin, &args.address, json).await?,
         }
         fleet.client.close(CLOSE).await?;
@@ -37,7 +40,7 @@ async fn list(admin: &Admin, bootstraps: bool, json: bool) -> Result<(), Failure
     let (snapshot, mut entries) = (admin.snapshot().await.map_err(failure)?, admin.roster().await.map_err(failure)?);
     let brokers = snapshot.brokers;
     // A listed broker may never have been counted in this namespace.
-    for broker in brokers.iter().filter(|broker| bootstraps && broker.state != BrokerState::Draining) {
+    for broker in brokers.iter().filter(|broker| bootstraps && broker.state == BrokerState::Ready) {
         if !entries.iter().any(|entry| entry.address == broker.address) {
             let mut entry = RosterEntry::new(
                 broker.store_id.clone().unwrap_or_default(),
@@ -80,21 +83,51 @@ async fn list(admin: &Admin, bootstraps: bool, json: bool) -> Result<(), Failure
 fn state(entry: &RosterEntry, brokers: &[BrokerSnapshot]) -> &'static str {
     let is_it =
         |it: &&BrokerSnapshot| it.store_id.as_ref().map_or(it.address == entry.address, |id| *id == entry.store_id);
-    match brokers.iter().find(is_it) {
+    // An empty server that has restarted without its data has a new store id.
+    let has_replaced_it = |it: &&BrokerSnapshot| entry.unprocessed == 0 && it.address == entry.address;
+    match brokers.iter().find(is_it).or(brokers.iter().find(has_replaced_it)) {
         Some(broker) => broker.state.as_str(),
         None if matches!(entry.state, RosterState::Stopping { .. }) => BrokerState::Draining.as_str(),
         None => "not_listed",
     }
 }
 
-async fn add(fleet: &Fleet, address: &Endpoint, json: bool) -> Result<(), Failure> {
-    let cannot = |why: &str| Failure::new("roster", format!("cannot add {address}: {why}"));
-    // The broker would become a fleet of its own.
-    if let Some(problem) = fleet.bootstrap_problem().await?.filter(|problem| problem.code() != "bootstrap_empty") {
-        return Err(caused_by(cannot("the fleet cannot be reached"), &problem));
+/// Connects to the fleet and to the server `new`. Fails if `new` would become a fleet of its own.
+async fn connect_with(new: &Endpoint, mut options: Options) -> Result<Fleet, Failure> {
+    if matches!(new, Endpoint::Ip(at) if at.ip().is_unspecified()) {
+        return Err(Failure::usage(format!("cannot add {new}: pass the address that services connect to")));
     }
-    match fleet.client.admin().add_to_roster(address).await {
-        Ok(()) => print_change(address, "added", json),
+    let seeds = options.bootstrap_addresses().to_vec();
+    options.config_mut().brokers.push(new.clone());
+    // The first server of a fleet is not in the roster yet, which needs no warning.
+    let fleet = Fleet::connect_quietly(options.clone()).await?;
+    fleet.wait_for_announced().await?;
+    let is_beyond = |it: &BrokerInfo| it.ready && (it.address != *new || seeds.contains(new));
+    if fleet.client.fleet().iter().any(is_beyond) {
+        return Ok(fleet);
+    }
+    // No member is left to store the entry, so the bootstrap servers must.
+    options.config_mut().brokers.extend(seeds.iter().cloned());
+    let fleet = Fleet::connect_quietly(options).await?;
+    fleet.wait_for_announced().await?;
+    // A single broker is one server under two names.
+    if fleet.client.fleet().iter().any(is_beyond) || fleet.client.fleet().len() == 1 {
+        return Ok(fleet);
+    }
+    let failure = Failure::new("roster", format!("cannot add {new}: no bootstrap address or member is available"));
+    Err(fleet.bootstrap_problem().await?.iter().fold(failure, caused_by))
+}
+
+async fn add(admin: &Admin, address: &Endpoint, json: bool) -> Result<(), Failure> {
+    let cannot = |why: &str| Failure::new("roster", format!("cannot add {address}: {why}"));
+    match admin.add_to_roster(address).await {
+        Ok(()) => {
+            if admin.draining().await.is_ok_and(|draining| draining.contains(address)) {
+                let cancel = suggest::command("drain --cancel", &[&address.to_string()]);
+                tracing::warn!("{address} is draining, and gets no messages until you run {cancel}");
+            }
+            print_change(address, "added", json)
+        }
         Err(Error::NoSuchBroker(_)) => Err(cannot("it is not an available broker of this fleet").hint(format!(
             "a new server needs --bootstrap, and must accept the fleet's login and TLS settings; {} lists the brokers",
             suggest::command("doctor", &[])

@@ -4,7 +4,9 @@ mod trust;
 
 use std::collections::BTreeSet;
 
-use crate::support::{Redis, Running, Said, eventually, require_redis, run, stream_of};
+use crate::support::{
+    Redis, Running, Said, broadcast_address, eventually, free_udp_port, require_redis, run, stream_of,
+};
 
 const ROSTER: &str = "streaming:mq:roster";
 
@@ -117,6 +119,66 @@ fn after_a_failover_the_old_primary_still_leads_to_the_fleet() {
     until_listed(&servers[0], &servers[0], "down");
     through(&old, &["send", "orders", "after"]).succeeded();
     worker.until(|line| line["body"] == "after");
+}
+
+#[test]
+fn a_running_client_finds_the_replica_of_its_only_broker() {
+    require_redis!();
+    let mut servers = Redis::several(2, &["--repl-diskless-sync-delay", "0"]);
+    let [old, new] = [0, 1].map(|at| servers[at].address());
+    servers[1].text(&["REPLICAOF", "127.0.0.1", &servers[0].address.port().to_string()]);
+    let (first, _second) = (join(&servers[0], &servers[0], &[]), announce(&servers[1], &old, &[]));
+    until_listed(&servers[1], &servers[1], "down");
+    let watch = Running::start(&["watch", "--json", "--bootstrap", &old]);
+    watch.until(|line| line["event"] == "ready");
+    drop(first);
+    servers[0].kill();
+    servers[1].text(&["REPLICAOF", "NO", "ONE"]);
+    watch.until(|line| line["event"] == "ready" && line["address"] == *new);
+    until_listed(&servers[1], &servers[0], "gone");
+}
+
+#[test]
+fn a_server_and_its_replica_can_be_added_after_every_member_has_left() {
+    require_redis!();
+    let mut servers = Redis::several(3, &[]);
+    let [left, primary, replica] = [0, 1, 2].map(|at| servers[at].address());
+    let announcer = join(&servers[0], &servers[0], &[]);
+    announcer.signal("TERM");
+    announcer.ended().succeeded();
+    servers[2].text(&["REPLICAOF", "127.0.0.1", &servers[1].address.port().to_string()]);
+    through(&left, &["roster", "add", &primary]).succeeded();
+    assert_eq!(used(&left, &[], &servers), [false, true, false]);
+    through(&primary, &["roster", "add", &replica]).succeeded();
+    let watch = Running::start(&["watch", "--json", "--bootstrap", &primary]);
+    watch.until(|line| line["event"] == "ready");
+    servers[1].kill();
+    servers[2].text(&["REPLICAOF", "NO", "ONE"]);
+    watch.until(|line| line["event"] == "ready" && line["address"] == *replica);
+}
+
+#[test]
+fn an_unlisted_bootstrap_server_is_read_from_the_start_but_gets_no_more_messages() {
+    require_redis!();
+    let servers = Redis::several(2, &[]);
+    let plain = servers[0].address();
+    assert_eq!(used(&plain, &[], &servers), [true, false]);
+    assert!(through(&plain, &["doctor", "--json", "--wait=30"]).text().contains("bootstrap_unlisted"));
+    let _announcer = join(&servers[1], &servers[0], &[]);
+    assert!(through(&plain, &["topics"]).succeeded().text().contains("orders"));
+    assert_eq!(used(&plain, &[], &servers), [false, true]);
+}
+
+#[test]
+fn announcers_that_only_broadcast_are_found_until_they_stop() {
+    require_redis!();
+    let (servers, to) = (Redis::several(2, &[]), broadcast_address(free_udp_port()));
+    let [_first, second] =
+        [0, 1].map(|at| Running::start(&["announce", "--redis", &servers[at].address(), "--to", &to]));
+    eventually(|| used(&servers[0].address(), &[], &servers), |used| *used == [true, true]);
+    second.signal("TERM");
+    second.ended().succeeded();
+    assert_eq!(used(&servers[0].address(), &[], &servers), [true, false]);
 }
 
 #[test]

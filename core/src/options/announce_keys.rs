@@ -18,6 +18,10 @@ impl Options {
     ///
     /// The clocks of announcers and listeners must agree to within [`SIGNATURE_WINDOW`](crate::announce::SIGNATURE_WINDOW).
     /// This replaces an earlier `announce_key_file`.
+    ///
+    /// A copy that arrives within 2 s of its original is dropped without a report. To detect replays, a listener remembers each
+    /// address for at least 60 s. It refuses addresses beyond `limits.brokers` × (`limits.alternatives` + 1), or 1,024 if that
+    /// is more.
     pub fn announce_keys(mut self, keys: Keys) -> Self {
         self.settings.announce_keys = Some(KeySource::Keys(keys));
         self

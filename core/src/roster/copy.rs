@@ -100,6 +100,10 @@ impl RosterCopy {
         self.listings.get(address)?.iter().map(Listing::version).max()
     }
 
+    pub(super) fn has_count(&self, address: &Endpoint) -> bool {
+        self.counts.contains_key(address)
+    }
+
     pub(super) fn counts(&self) -> impl Iterator<Item = (&Endpoint, Count)> {
         self.counts.iter().map(|(address, count)| (address, *count))
     }
@@ -149,10 +153,12 @@ impl RosterCopy {
             (words.next()?.parse().ok()?, words.next()?, words.next()?.parse().ok()?);
         let is_stopping = state.starts_with("stopping:");
         let is_member = is_stopping || state == "member";
+        // An announcer that stops beside a broker with messages leaves a count with the interval 0.
+        let is_announced = words.next()? != "0";
         (is_member || matches!(state, "drained" | "left")).then(|| {
             let count = self.counts.entry(address).or_default();
             count.ms = count.ms.max(ms);
-            count.is_member |= is_member;
+            count.is_member |= is_member && is_announced;
             count.is_stopping |= is_stopping;
         })
     }

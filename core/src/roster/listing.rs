@@ -105,7 +105,7 @@ impl Listing {
         self.state
     }
 
-    /// The store id, if an announcer owns the listing. `None` if an operator has added the broker.
+    /// The store id, while an announcer lists the broker. `None` if an operator has added it.
     pub(crate) fn store(&self) -> Option<&str> {
         Some(self.store.as_str()).filter(|store| *store != NONE)
     }

@@ -107,7 +107,7 @@ fn a_count_lists_an_address_unless_a_listing_is_about_as_new() {
     assert_eq!((state(&[], None, "5 member"), state(&[], None, "5 left")), (Some(State::Up), Some(State::Left)));
     assert_eq!(state(&[1], None, "5 member"), None);
     assert_eq!(state(&[], Some("1 up id -"), "900000 drained"), Some(State::Up), "a drain covers one namespace");
-    assert_eq!(state(&[], Some("1 down id -"), "5000 member"), Some(State::Down));
+    assert_eq!(state(&[], Some("1 down id -"), "1000 member"), Some(State::Down));
     assert_eq!(state(&[], Some("1 down id -"), "900000 stopping:1"), Some(State::Down));
     assert_eq!(state(&[], Some("1 down id -"), "900000 member"), Some(State::Up), "an older announcer has taken over");
 }
@@ -121,10 +121,11 @@ fn a_flood_is_bounded_and_displaces_no_member() {
         1 => (format!("@{} f", at(n)), format!("{n} down - -")),
         _ => (format!("{n}"), format!("{n} member {} 1000 0 ", at(n))),
     };
-    let mut hash = Hash::of((1..6_000).map(entry));
+    let mut hash = Hash::of((1..6_000).map(entry).chain([("store".into(), format!("3 member {} 1000 0 ", at(3)))]));
     assert_eq!(hash.exchange(&mut reader), [Refusal::Full]);
     assert_eq!(reader.addresses().count(), MAX_MEMBERS + MAX_DEPARTED + MAX_COUNTED);
     assert_eq!([60_000, 5_998, 1].map(|n| reader.state(&at(n))), [Some(State::Up), Some(State::Down), None]);
+    assert_eq!([3, 6].map(|n| reader.state(&at(n))), [Some(State::Up), None], "an announcer also writes a count");
     assert_eq!(hash.0.values().filter(|value| value.contains("down")).count(), MAX_DEPARTED);
 }
 

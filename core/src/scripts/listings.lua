@@ -1,5 +1,5 @@
--- Changes fields of a roster that still have the expected value, and renews the digest: the sum of the listings' versions.
--- ARGV: the full name of the roster, then a field, its expected value and its new value for each change. Empty means none.
+-- Changes the fields of a roster that still have the expected value, and renews the digest: a sum of the versions.
+-- ARGV: the full name of the roster, then each field with its expected value and its new value. Empty means none.
 -- Reply: the roster, as from HGETALL.
 local key = ARGV[1]
 if #ARGV > 1 then

@@ -106,6 +106,7 @@ impl Peers {
         let fleet = self.client.fleet();
         let others: Vec<_> = fleet.iter().filter(|broker| !self.own.contains(&broker.address)).collect();
         let state = |broker: &&BrokerInfo| match broker.leaving || broker.ready {
+            true if broker.leaving && broker.announcements == 0 => format!("{} is not in the roster", broker.address),
             true => format!("{} is stopping or draining", broker.address),
             false => format!("{} is not ready ({})", broker.address, why_unready(broker)),
         };

@@ -83,7 +83,7 @@ impl Roster {
         self.task.abort();
         let mut entries = self.writer.entries();
         for (_, entry) in &mut entries {
-            entry.counted_ms += 1;
+            (entry.counted_ms, entry.interval) = (entry.counted_ms + 1, Duration::ZERO);
             entry.state = match ending {
                 Ending::Drained => RosterState::Drained,
                 _ if entry.state == RosterState::Drained => RosterState::Drained,

@@ -47,6 +47,7 @@ fn with_a_key_only_signed_entries_are_used_also_after_a_rotation() {
     through(&a, &["roster", "remove", &c, &key]).succeeded();
     assert_eq!(through(&a, &["topics", &key]).succeeded().err, "");
     assert!(!was_contacted(&servers[2]));
+    super::announce(&servers[2], &a, &[]).until_said("clients with the key will refuse");
 }
 
 #[test]
@@ -95,10 +96,13 @@ fn tls_in_the_bootstrap_url_applies_to_every_listed_broker() {
         Redis::with(&args.iter().map(String::as_str).chain(["--tls-auth-clients", "no"]).collect::<Vec<_>>())
     });
     let (plain, [a, b]) = (Redis::start(), ports.map(|port| format!("127.0.0.1:{port}")));
-    [&a, &b, &plain.address()].into_iter().for_each(|address| forge(&servers[0], address));
-    let mut command = crate::support::flota(&["watch", "--json", "--bootstrap", &format!("rediss://{a}")]);
-    command.env("FLOTA_TLS", "off").env("FLOTA_TLS_CA", ca.ca());
-    let watch = Running::of(command);
+    [&a, &plain.address()].into_iter().for_each(|address| forge(&servers[0], address));
+    let start = |args: &[&str]| {
+        let mut command = crate::support::flota(args);
+        command.env("FLOTA_BOOTSTRAP", format!("rediss://{a}")).env("FLOTA_TLS", "off").env("FLOTA_TLS_CA", ca.ca());
+        Running::of(command)
+    };
+    let (_announcer, watch) = (start(&["announce", "--redis", &servers[1].address()]), start(&["watch", "--json"]));
     watch.until(|line| line["event"] == "ready" && line["address"] == *b);
     watch.until(|line| line["event"] == "unready" && line["address"] == *plain.address());
     assert!(!was_contacted(&plain));

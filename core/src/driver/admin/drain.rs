@@ -252,6 +252,9 @@ impl Admin {
         let source = Drain::new(self, broker).source().await?;
         let deleted = source.read(words(["DEL", key::DRAINING]), parse::number).await?;
         drop(self.set_drained(&source, false).await);
+        if deleted > 0 {
+            self.list_as_drained(&source.info.address, false).await;
+        }
         Ok(deleted > 0)
     }
 

@@ -19,6 +19,7 @@ use super::{Admin, Broker, KeySpace, lua, word, words};
 use crate::config::Endpoint;
 use crate::driver::client::{BrokerInfo, Error};
 use crate::key::ROSTER;
+use crate::output::UnreadyReason;
 use crate::roster::{Listing, MAX_MEMBERS, State};
 use crate::sync::Arc;
 
@@ -30,6 +31,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(60);
 const REUSE: Duration = Duration::from_secs(1);
 /// How long a missing member that was last counted as empty may still hold jobs. A count can be ten minutes old.
 const UNCOUNTED_MS: u64 = 900_000;
+/// The contents of a broker without an announcer, whose count is never renewed.
+pub(super) const UNCOUNTED: &str = "an unknown number of messages";
 
 impl Admin {
     /// Returns the brokers that belong to the fleet, whether or not they are available, sorted by address.
@@ -108,7 +111,8 @@ impl Admin {
     }
 
     /// Adds a broker that has no announcer to the [roster](Self::roster), so that clients with
-    /// [bootstrap addresses](crate::options::Options::bootstrap) use it. It leaves with a [drain](Self::drain).
+    /// [bootstrap addresses](crate::options::Options::bootstrap) use it. It leaves with a [drain](Self::drain). A replica
+    /// that is added is used after its promotion.
     ///
     /// This client must be connected to the fleet and to the broker, for example by having it in
     /// [`Config::brokers`](crate::config::Config::brokers).
@@ -118,13 +122,24 @@ impl Admin {
     /// [`Error::NoSuchBroker`] if the broker is not available, when a broker refuses the change, and when the roster is full or
     /// is signed with a key that this client lacks.
     pub async fn add_to_roster(&self, address: &Endpoint) -> Result<(), Error> {
+        self.wait_for_fleet().await?;
         let snapshot = self.snapshot().await?;
         let broker = snapshot.brokers.iter().find(|broker| broker.address == *address && broker.state.was_read());
         let found = broker.and_then(|broker| Some((broker.store_id.as_ref()?, broker.counts.unprocessed)));
-        let (store_id, unprocessed) = found.ok_or_else(|| Error::NoSuchBroker(address.clone()))?;
+        let is_replica = |it: &BrokerInfo| {
+            it.address == *address && it.unready.as_ref().is_some_and(|why| why.reason == UnreadyReason::Replica)
+        };
+        if found.is_none() && !self.client.inspect().await?.fleet.iter().any(is_replica) {
+            return Err(Error::NoSuchBroker(address.clone()));
+        }
         let is_announced = |it: &&Listing| it.state() == State::Up && it.store().is_some();
         self.edit_listing(address, |known| known.filter(is_announced).is_none().then_some(State::Up)).await?;
-        let entry = RosterEntry { unprocessed, ..RosterEntry::new(store_id, address.clone(), snapshot.taken_ms) };
+        let Some((store_id, unprocessed)) = found else { return Ok(()) };
+        let entry = RosterEntry {
+            unprocessed,
+            contents: UNCOUNTED.into(),
+            ..RosterEntry::new(store_id, address.clone(), snapshot.taken_ms)
+        };
         self.update_roster(self.client.namespace(), &entry).await
     }
 
@@ -156,7 +171,9 @@ impl Admin {
 
     /// Records that a drain has emptied a broker, or that it no longer has.
     pub(super) async fn set_drained(&self, broker: &Broker, is_drained: bool) -> Result<(), Error> {
-        self.list_as_drained(&broker.info.address, is_drained).await;
+        if is_drained {
+            self.list_as_drained(&broker.info.address, true).await;
+        }
         let (store, now_ms) = (broker.store().await?, self.now_ms().await?);
         let (new, state) = (
             RosterEntry::new(store, broker.info.address.clone(), 0),

@@ -168,10 +168,13 @@ impl Admin {
     pub(super) async fn broker_at(&self, address: &Endpoint) -> Result<Broker, Error> {
         self.wait_for_fleet().await?;
         let shared = self.client.admin_shared();
-        if shared.options.bootstraps() {
-            // A lost or drained broker joins only after it has answered.
+        if let Some(first) =
+            self.client.fleet().iter().map(|info| info.joined).min().filter(|_| shared.options.bootstraps())
+        {
+            // A lost or drained broker joins a new client only after it has answered.
+            let left = (first + shared.connect).since(self.client.now().await?.mono);
             let is_tried = |info: &BrokerInfo| info.address == *address && (info.ready || info.unready.is_some());
-            self.wait(shared.connect, |fleet| fleet.iter().any(is_tried)).await?;
+            self.wait(left, |fleet| fleet.iter().any(is_tried)).await?;
         }
         let found = self.ready_in(&self.client.fleet()).into_iter().find(|broker| broker.info.address == *address);
         found.ok_or_else(|| Error::NoSuchBroker(address.clone()))

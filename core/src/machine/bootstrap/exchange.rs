@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::format;
+use core::time::Duration;
 
 use super::{Bootstrap, wall_ms};
 use crate::command::Command;
@@ -13,6 +14,9 @@ use crate::mutant::Mutant;
 use crate::output::{Unready, UnreadyReason};
 use crate::reply::{ErrorClass, ErrorReply, Reply};
 use crate::roster::{RosterCopy, State};
+
+/// How long a client makes no repair after one was denied.
+const DENIED_PAUSE: Duration = Duration::from_secs(60);
 
 /// The next command of an exchange, `None` at its end, or why it has failed.
 type Next = Result<Option<(RosterTag, Command)>, Unready>;
@@ -29,6 +33,7 @@ impl Bootstrap {
 
     pub(crate) fn on_visited(&mut self, address: Endpoint, result: Result<Reply, Unready>, cx: &mut Cx<'_>) {
         let Some(tag) = self.peers.get(&address).and_then(|peer| peer.visit()) else { return };
+        self.may_postpone = result.is_err();
         let next = result.and_then(|reply| self.on_reply(&address, tag, &reply, cx));
         let Some(peer) = self.peers.get_mut(&address) else { return };
         if let Ok(Some((tag, command))) = next {
@@ -56,7 +61,12 @@ impl Bootstrap {
                 return Ok(self.polls.has_changed(reply.view().as_str()).then(|| self.read(is_confined)));
             }
             // A client that may not write, or has asked a replica, has learned the fleet all the same.
-            (RosterTag::Repair { .. }, Some(_)) if self.own.is_none() => return Ok(None),
+            (RosterTag::Repair { .. }, Some(error)) if self.own.is_none() => {
+                if !error.class().is_transient() {
+                    self.repairs_from = cx.now.mono + DENIED_PAUSE;
+                }
+                return Ok(None);
+            }
             (RosterTag::Read { .. }, Some(error)) if error.class() == ErrorClass::NoPerm && may_confine => {
                 self.polls.set_confined(true);
                 return Ok(Some(self.read(true)));
@@ -85,6 +95,7 @@ impl Bootstrap {
         match tag {
             RosterTag::Repair { .. } if self.lacks_own(&copy) => Err(failure("another writer has changed the entry")),
             RosterTag::Repair { .. } => Ok(None),
+            _ if cx.now.mono < self.repairs_from => Ok(None),
             _ => Ok(repair.map(|command| (RosterTag::Repair { is_confined }, command))),
         }
     }
@@ -94,8 +105,14 @@ impl Bootstrap {
             self.membership.retain(|_| false);
         }
         let refusals = self.membership.merge(copy, wall_ms(cx));
-        self.reports.on_refusals(address, refusals, self.membership.is_empty() && self.own.is_none(), cx);
-        if self.own.is_some() {
+        let is_alone = self.membership.addresses().all(|at| self.own.as_ref().is_some_and(|own| own.is_at(at)));
+        self.reports.on_refusals(address, refusals, is_alone, cx);
+        if let Some(own) = &self.own {
+            let is_unsigned =
+                own.address().and_then(|at| self.membership.listing(at)).is_some_and(|it| !it.is_signed());
+            if is_unsigned && self.membership.listings().any(|it| it.is_signed() && it.state() == State::Up) {
+                self.reports.on_missing_key(cx);
+            }
             return self.defend(copy, cx);
         }
         let Some(peer) = self.peers.get_mut(address).filter(|_| self.seeds.contains_key(address)) else { return };

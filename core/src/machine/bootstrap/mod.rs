@@ -50,6 +50,9 @@ const ANNOUNCER_VISITS: Duration = Duration::from_secs(3);
 /// The longest pause between the visits to an address that fails, and between an announcer's visits to a bootstrap address.
 const RETRY: Duration = Duration::from_secs(8);
 
+/// A pass over all addresses may be postponed by this much for each of them, so that many failures share one pass.
+const SLACK: Duration = Duration::from_micros(100);
+
 pub(crate) struct Bootstrap {
     membership: Membership,
     /// The bootstrap addresses, each with the addresses of its host name.
@@ -62,6 +65,9 @@ pub(crate) struct Bootstrap {
     /// The key of the namespace's roster. It is used where the ACL denies the shared one, or that is empty.
     confined_key: Option<String>,
     reports: Reports,
+    repairs_from: Mono,
+    /// The last input has only reported on a connection.
+    may_postpone: bool,
     timer: TimerSlot,
     rng: Rng,
 }
@@ -76,6 +82,8 @@ impl Bootstrap {
             own: options.config().announce.as_ref().map(|_| Own::default()),
             confined_key: prefix.map(|prefix| format!("{prefix}{ROSTER}")),
             reports: Reports::default(),
+            repairs_from: Mono::default(),
+            may_postpone: false,
             timer: timers.register(Timer::Roster),
             rng: Rng::new(seed, Purpose::Roster),
         }
@@ -104,11 +112,13 @@ impl Bootstrap {
             self.peers.get_mut(&address).into_iter().for_each(Peer::on_answered);
         }
         self.polls.add(broker, address);
+        self.may_postpone = true;
     }
 
     /// `address` is `None` if the engine has closed the connection for good.
     pub(crate) fn on_unready(&mut self, broker: BrokerId, address: Option<&Endpoint>, why: &Unready, now: Mono) {
         self.polls.remove(broker);
+        self.may_postpone = true;
         if let Some(peer) = address.filter(|_| self.own.is_none()).and_then(|address| self.peers.get_mut(address)) {
             peer.on_disconnected(why, now);
         }
@@ -129,6 +139,11 @@ impl Bootstrap {
     /// Updates the fleet, and starts the exchanges that are due. Call it after every input, and when the timer fires.
     pub(crate) fn advance(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
+        let soon = now + SLACK * u32::try_from(self.peers.len()).unwrap_or(u32::MAX);
+        if core::mem::take(&mut self.may_postpone) {
+            cx.timers.arm_no_later(self.timer, soon);
+            return;
+        }
         // A client's first visits go to the bootstrap addresses alone.
         let seeds = self.seeds.keys().map(|seed| (seed, true));
         let others = self.seeds.values().flatten().chain(self.membership.addresses());
@@ -143,7 +158,7 @@ impl Bootstrap {
         });
         self.peers = peers;
         let next = expiry.min(self.poll(cx)).min(self.start_visits(cx));
-        cx.timers.arm(self.timer, next);
+        cx.timers.arm(self.timer, next.max(soon));
     }
 
     #[cfg(any(test, feature = "mutants"))]
@@ -162,7 +177,7 @@ impl Bootstrap {
                 Some(State::Drained) => Standing::ReadOnly,
                 // Clients with other bootstrap addresses do not read this server, so it gets messages only if there is no other.
                 None if peer.is_unlisted() && self.membership.is_empty() => Standing::Member,
-                None if peer.is_unlisted() => Standing::ReadOnly,
+                None if peer.is_missing() && !self.membership.is_empty() => Standing::ReadOnly,
                 Some(State::Down | State::Left) | None => Standing::Withdrawn,
             };
             let version =

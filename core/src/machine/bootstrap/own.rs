@@ -19,15 +19,17 @@ const FLUSH: Duration = Duration::from_secs(1);
 /// The shortest time between two corrections of the own listing, in case another writer insists on its version.
 const CORRECTION: Duration = Duration::from_secs(1);
 
+/// A replica keeps its listing in a fleet with fewer members than this. A larger fleet does not lose all primaries at once, and
+/// its replicas would displace each other's listings.
+const SMALL_FLEET: usize = 8;
+
 /// An announcer's broker.
 #[derive(Default)]
 pub(super) struct Own {
     address: Option<Endpoint>,
     /// The store id, while the broker is announced.
     store: Option<String>,
-    /// The broker is not announced, and its listing is withdrawn once it is known. That happens only once, because another
-    /// server may take the address.
-    must_withdraw: bool,
+    is_replica: bool,
     changed_at: Mono,
     corrected_at: Option<Mono>,
 }
@@ -54,17 +56,20 @@ impl Bootstrap {
             let (at, id) = (Some(address.clone()), Some(store.into()));
             *own = Own { address: at, store: id, changed_at: cx.now.mono, ..Own::default() };
             self.membership.set(address, State::Up, Some(store), wall_ms(cx));
-            self.spread(cx);
+            self.spread(true, cx);
         }
     }
 
-    /// The announcer does not announce its broker. `is_replica`: a listing from an earlier announcer is wrong.
+    /// The announcer does not announce its broker. It says so only once, because another server may take the address.
+    ///
+    /// A replica is listed as down too, so that a client whose every broker has died can find it after its promotion.
     pub(crate) fn on_down(&mut self, address: &Endpoint, is_replica: bool, cx: &Cx<'_>) {
         let Some(own) = &mut self.own else { return };
+        own.is_replica = is_replica;
         if own.store.take().is_some() || (is_replica && own.address.is_none()) {
-            own.address.get_or_insert_with(|| address.clone());
-            (own.must_withdraw, own.changed_at) = (true, cx.now.mono);
-            self.defend(&RosterCopy::default(), cx);
+            own.changed_at = cx.now.mono;
+            self.membership.set(own.address.get_or_insert_with(|| address.clone()), State::Down, None, wall_ms(cx));
+            self.spread(true, cx);
         }
     }
 
@@ -84,15 +89,20 @@ impl Bootstrap {
         let refused = known.and_then(|known| copy.stored(known).filter(|stored| *stored > known));
         let is_right = refused.is_none() && known.is_some_and(|it| it.state() == State::Up && it.store().is_some());
         let may_correct = own.corrected_at.is_none_or(|at| cx.now.mono.since(at) >= CORRECTION);
-        let (state, store) = match (&own.store, known.filter(|it| !it.state().has_departed()).and_then(Listing::store))
-        {
-            (Some(store), _) if !is_right && may_correct => (State::Up, store.clone()),
-            (None, Some(store)) if own.must_withdraw => (State::Down, store.into()),
+        let is_forgotten = known.is_none_or(|it| it.state() == State::Left) && self.membership.members() < SMALL_FLEET;
+        let state = match own.store {
+            Some(_) if may_correct && !is_right => State::Up,
+            None if may_correct && own.is_replica && is_forgotten => State::Down,
             _ => return,
         };
-        (own.must_withdraw, own.corrected_at) = (false, Some(cx.now.mono));
-        self.membership.set(&address, state, Some(&store), refused.map_or(0, Listing::version).max(wall_ms(cx)));
-        self.spread(cx);
+        own.corrected_at = Some(cx.now.mono);
+        self.membership.set(
+            &address,
+            state,
+            own.store.as_deref(),
+            refused.map_or(0, Listing::version).max(wall_ms(cx)),
+        );
+        self.spread(false, cx);
     }
 
     /// Whether `copy` has an older version of the announcer's listing.
@@ -106,19 +116,19 @@ impl Bootstrap {
         let Some(peer) = self.peers.get(address) else { return };
         let silence = peer.silence(cx.now.mono);
         let Some(listing) = self.membership.listing(address) else {
-            return self.membership.retain(|other| other != address || silence < GONE_AFTER);
+            if silence >= GONE_AFTER {
+                self.membership.retain(|other| other != address);
+            }
+            return;
         };
         // Only announcers judge members: they are few, and close to the brokers.
         let judge = self.own.as_ref().filter(|own| !own.is_at(address)).and_then(|own| own.store.as_deref());
-        let is_gone = match listing.store() {
-            // After a failover or a change of address, this broker has the other's data.
-            Some(store) if Some(store) == judge => silence >= LOST_AFTER,
-            Some(_) => silence >= GONE_AFTER,
-            None => false,
-        };
+        // After a failover or a change of address, this broker has the other's data.
+        let is_gone = silence >= if listing.store() == judge { LOST_AFTER } else { GONE_AFTER };
         match listing.state() {
             State::Drained if silence >= cx.config.timing.forget => self.amend(address, State::Left, 0, cx),
-            _ if judge.is_none() => {}
+            // Nothing counts the messages of a broker without an announcer, so every new client must notice its absence.
+            _ if judge.is_none() || listing.store().is_none() => {}
             State::Up | State::Lost if is_gone => self.amend(address, State::Left, wall_ms(cx), cx),
             State::Up if silence >= LOST_AFTER => self.amend(address, State::Lost, 0, cx),
             State::Lost if peer.has_succeeded() => self.amend(address, State::Up, 0, cx),
@@ -132,15 +142,15 @@ impl Bootstrap {
             if state == State::Lost {
                 self.peers.get_mut(address).into_iter().for_each(Peer::on_answered);
             }
-            self.spread(cx);
+            self.spread(false, cx);
         }
     }
 
-    /// Takes a change to every server now.
-    fn spread(&mut self, cx: &Cx<'_>) {
+    /// Takes a change to every server now. Those whose last visit has failed get it only if it `is_urgent`.
+    fn spread(&mut self, is_urgent: bool, cx: &Cx<'_>) {
         self.polls.hurry(cx.now.mono);
         if self.own.is_some() {
-            self.peers.values_mut().for_each(Peer::hurry);
+            self.peers.values_mut().filter(|peer| is_urgent || peer.error().is_none()).for_each(Peer::hurry);
         }
     }
 }

@@ -81,6 +81,8 @@ impl Peer {
         // A new version is a sign of life, and ends the backoff of a member's connections.
         let is_renewed = core::mem::replace(&mut self.version, version) != version && version.is_some();
         if is_renewed {
+            // Another copy has listed a server whose own was wiped.
+            self.is_urgent |= self.is_missing();
             self.on_answered();
         }
         self.is_reachable &= now < self.expiry(patience);
@@ -119,6 +121,12 @@ impl Peer {
         (self.standing, self.is_reachable) = (Standing::Withdrawn, false);
     }
 
+    /// Whether the last read has not found the server in the roster.
+    pub(super) fn is_missing(&self) -> bool {
+        self.presence != Presence::Listed
+    }
+
+    /// Whether that has lasted for [`UNLISTED_AFTER`].
     pub(super) fn is_unlisted(&self) -> bool {
         self.presence == Presence::Unlisted
     }

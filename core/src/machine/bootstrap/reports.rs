@@ -28,12 +28,13 @@ pub(super) struct Reports {
     /// The last warning for each reason.
     warned: BTreeMap<Refusal, (Mono, (usize, String))>,
     has_reported_limit: bool,
+    has_reported_key: bool,
 }
 
 impl Reports {
-    /// Another fleet may share the servers, so its entries are reported only to a client that `has_none` of its own.
-    pub(super) fn on_refusals(&mut self, server: &Endpoint, refusals: Refusals, has_none: bool, cx: &mut Cx<'_>) {
-        for (why, entries) in refusals.iter().filter(|(why, _)| has_none || **why != Refusal::OtherName) {
+    /// Another fleet may share the servers, so its entries are reported only to a process that `is_alone`.
+    pub(super) fn on_refusals(&mut self, server: &Endpoint, refusals: Refusals, is_alone: bool, cx: &mut Cx<'_>) {
+        for (why, entries) in refusals.iter().filter(|(why, _)| is_alone || **why != Refusal::OtherName) {
             if self.warned.get(why).is_none_or(|(at, last)| last != entries && cx.now.mono.since(*at) >= WARN_EVERY) {
                 self.warned.insert(*why, (cx.now.mono, entries.clone()));
                 let (message, remedy) = explain(*why, entries);
@@ -45,6 +46,14 @@ impl Reports {
             }
         }
         self.current = refusals;
+    }
+
+    pub(super) fn on_missing_key(&mut self, cx: &mut Cx<'_>) {
+        if !core::mem::replace(&mut self.has_reported_key, true) {
+            let message =
+                "other brokers sign their roster entries, so clients with the key will refuse this unsigned one";
+            cx.report(Diagnostic::warning("roster_entry_refused", message).with_remedy("pass --announce-key-file"));
+        }
     }
 
     pub(super) fn on_fleet_full(&mut self, address: &Endpoint, cx: &mut Cx<'_>) {
@@ -91,7 +100,7 @@ impl Bootstrap {
 }
 
 pub(super) fn unlisted(address: &Endpoint) -> Diagnostic {
-    let message = "the bootstrap server is not in the roster, so it gets messages only while the roster is empty";
+    let message = format!("{address} is not in the roster, so it gets messages only while the roster is empty");
     Diagnostic::warning("bootstrap_unlisted", message).with_broker(address.clone()).with_remedy(JOIN)
 }
 

@@ -28,7 +28,7 @@ pub struct RosterEntry {
     pub unprocessed: u64,
     /// A summary of those messages, such as `100 in orders`. Treat it as untrusted text.
     pub contents: String,
-    /// The time between the broker's announcements.
+    /// The time between the broker's announcements, or zero after its announcer has stopped.
     pub interval: Duration,
     /// Whether the broker belongs to the fleet.
     pub state: RosterState,

@@ -28,7 +28,10 @@ impl Admin {
         let copies = join_all(brokers.iter().map(Broker::listings).collect()).await;
         let stored = || copies.iter().flatten().flat_map(|(_, copy)| copy.listings());
         let known = stored().filter(|listing| listing.address() == address).max();
-        let Some((state, broker)) = decide(known).zip(brokers.first()) else { return Ok(None) };
+        let Some((state, broker)) = decide(known).zip(brokers.iter().min_by_key(|it| it.info.address == *address))
+        else {
+            return Ok(None);
+        };
         let mut rules = self.rules().map_err(|why| broker.refused(&why))?;
         if let Some(known) = known.filter(|known| state != State::Up || known.state() == State::Drained) {
             rules.name = Some(known.name().into());
@@ -56,16 +59,21 @@ impl Admin {
     }
 
     /// Takes a drained broker without an announcer out of the fleet, or returns it. An announcer withdraws its own broker.
-    pub(super) async fn list_as_drained(&self, address: &Endpoint, is_drained: bool) {
+    pub(in crate::driver::admin) async fn list_as_drained(&self, address: &Endpoint, is_drained: bool) {
         let decide = |known: Option<&Listing>| match (known.filter(|it| it.store().is_none())?.state(), is_drained) {
             (State::Up | State::Lost, true) => Some(State::Drained),
             (State::Drained, false) => Some(State::Up),
             _ => None,
         };
-        if let Err(error) = self.edit_listing(address, decide).await {
-            let message = format!("cannot change the broker's roster entry on every broker: {error}");
-            self.client.report(Diagnostic::warning("roster_not_written", message).with_broker(address.clone()));
-        }
+        let warning = match self.edit_listing(address, decide).await {
+            Ok(Some(_)) if is_drained && self.client.namespace().is_some() => {
+                Diagnostic::warning("drain_other_namespaces", "the broker now gets no messages in any namespace")
+                    .with_remedy("if other namespaces use it, drain them too before you stop it")
+            }
+            Ok(_) => return,
+            Err(error) => Diagnostic::warning("roster_not_written", format!("cannot change the roster entry: {error}")),
+        };
+        self.client.report(warning.with_broker(address.clone()));
     }
 
     /// Copies the listings on the broker at `address` to the namespace's roster at `key`, for the users whose ACL allows no

@@ -158,14 +158,16 @@ impl Model {
     /// Fails as soon as the client uses a forged address, or drops a member that it can reach.
     pub(super) fn watch(&self, name: String, client: &Client) {
         self.state().clients.insert(name.clone(), client.clone());
-        let (model, mut events) = (self.clone(), client.events());
+        let (model, mut events, mut used) = (self.clone(), client.events(), BTreeSet::new());
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
                 let FleetEvent::Broker(event) = event else { continue };
                 let (broker, state) = (broker_at(&event.address), model.state());
                 let is_primary = state.members.get(&broker).is_some_and(|server| address(*server) == event.address);
+                used.extend((event.change == BrokerChange::Ready).then(|| event.address.clone()));
                 let has_reason = match event.change {
-                    BrokerChange::Withdrawn => false,
+                    // A bootstrap server that is not listed yet begins as a departed member.
+                    BrokerChange::Withdrawn => !used.contains(&event.address),
                     BrokerChange::Expired { .. } => state.cut.contains(&(name.clone(), broker)),
                     _ => true,
                 };

@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 
 use crate::driver::admin::RosterEntry;
-use crate::driver::admin::roster::{Roster, RosterState};
+use crate::driver::admin::roster::{Roster, RosterState, UNCOUNTED};
 use crate::driver::admin::snapshot::model::{BrokerSnapshot, BrokerState};
 use crate::driver::client::BrokerInfo;
 use crate::key::DRAINED_MS;
@@ -44,7 +44,8 @@ impl Members<'_> {
 
     /// Gives an unavailable broker that was never read the figures of its entry.
     pub(super) fn fill_in(&self, broker: &mut BrokerSnapshot) {
-        if let Some(entry) = self.entry_of(broker).filter(|it| broker.read_ms.is_none() && !it.state.has_departed()) {
+        let is_current = |it: &&RosterEntry| !it.state.has_departed() && it.contents != UNCOUNTED;
+        if let Some(entry) = self.entry_of(broker).filter(is_current).filter(|_| broker.read_ms.is_none()) {
             (broker.read_ms, broker.counts.unprocessed) = (Some(entry.counted_ms), entry.unprocessed);
         }
     }

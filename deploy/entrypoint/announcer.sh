@@ -103,8 +103,8 @@ configure_destinations() {
   if [[ $1 == promoter ]]; then
     [[ -z $selector ]] || refuse "$(shown FLOTA_SELECTOR) selects pods, but IMQ_BROKER_MODE is promoter" \
       "set IMQ_BROKER_MODE=unicaster, or unset FLOTA_SELECTOR"
-    if [[ -n ${KUBERNETES_SERVICE_HOST:-} && -z $list ]]; then
-      log "warning: most Kubernetes networks drop broadcasts; set IMQ_BROKER_MODE=unicaster"
+    if [[ -n ${KUBERNETES_SERVICE_HOST:-} && -z $list${FLOTA_BOOTSTRAP:-} ]]; then
+      log "warning: most Kubernetes networks drop broadcasts; set IMQ_BROKER_MODE=unicaster or FLOTA_BOOTSTRAP"
     fi
     return
   fi

@@ -38,7 +38,9 @@ spec:
           livenessProbe:
             httpGet: {path: /healthz, port: gateway-metrics}
             timeoutSeconds: 3
-          env:
+          env: &fleet
+            # The chart's headless Service. Any broker behind it names the others.
+            - {name: FLOTA_BOOTSTRAP, value: "flota:6379"}
             - {name: FLOTA_PASSWORD_FILE, value: /etc/flota/password}
             - {name: FLOTA_ANNOUNCE_KEY_FILE, value: /etc/flota/keys}
           resources:
@@ -72,10 +74,7 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             timeoutSeconds: 3
-          env:
-            - {name: FLOTA_PASSWORD_FILE, value: /etc/flota/password}
-            # Only one process in a pod receives announcements, so this one uses the chart's headless Service.
-            - {name: FLOTA_BROKERS, value: "flota:6379"}
+          env: *fleet
           resources:
             requests: {cpu: 50m, memory: 32Mi}
             limits: {memory: 256Mi}

@@ -312,7 +312,8 @@ class ChartTest(ChartTestCase):
         self.assertEqual({gateway["image"], consumer["image"]}, {broker_pod(objects)["spec"]["containers"][0]["image"]})
         (service,) = (it for it in every(objects, "Service") if it["spec"].get("clusterIP") == "None")
         address = f"{service['metadata']['name']}:{service['spec']['ports'][0]['port']}"
-        self.assertIn({"name": "FLOTA_BROKERS", "value": address}, consumer["env"])
+        for sidecar in (gateway, consumer):
+            self.assertIn({"name": "FLOTA_BOOTSTRAP", "value": address}, sidecar["env"])
 
     def test_the_chart_has_the_workspace_version_and_passes_lint(self):
         version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]

@@ -23,8 +23,8 @@ _addresses = (f"127.77.0.{number}" for number in itertools.count(2))
 class LocalPod:
     """Does a kubelet's work for a pod's first container: its mounts become folders, and its address is on loopback."""
 
-    def __init__(self, test, pod):
-        self.ip = next(_addresses)
+    def __init__(self, test, pod, ip=None):
+        self.ip = ip or next(_addresses)
         self._test, self._spec = test, pod["spec"]
         self.container = self._spec["containers"][0]
         root = test.folder / self.ip
@@ -79,12 +79,17 @@ class LocalPod:
 
     def _environment(self):
         fields = {"status.podIP": self.ip, "metadata.namespace": self._test.namespace}
-        env = {"FLOTA_DISCOVER": f"{self.ip}:{self._test.udp_port}"}
+        env = {}
         for variable in self.container["env"]:
             value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
             for name, earlier in env.items():
                 value = value.replace(f"$({name})", earlier)
             env[variable["name"]] = self.local_path(value) if value[0] == "/" else value.replace("0.0.0.0", self.ip)
+        if "FLOTA_BOOTSTRAP" in env:
+            service = f"flota.{self._test.namespace}.svc"
+            env["FLOTA_BOOTSTRAP"] = env["FLOTA_BOOTSTRAP"].replace(service, self._test.first_broker_ip)
+        else:
+            env.setdefault("FLOTA_DISCOVER", f"{self.ip}:{self._test.udp_port}")
         if self._spec.get("automountServiceAccountToken"):
             env["KUBECONFIG"] = self._test.cluster.kubeconfig(self._test.namespace, self._spec["serviceAccountName"])
         if "/tmp" in self._mounts:
@@ -103,6 +108,9 @@ class PodTest(ChartTestCase):
     def install(self, values, **dashboard):
         """Installs the chart on free ports, and returns its notes."""
         self.port, self.metrics_port, self.udp_port = free_port(), free_port(), free_port(socket.SOCK_DGRAM)
+        # There is no DNS here, so this address stands for the headless Service.
+        self.first_broker_ip = next(_addresses)
+        self._broker_ips = itertools.chain([self.first_broker_ip], _addresses)
         (self.folder / "bin").mkdir()
         (self.folder / "bin/flota").symlink_to(FLOTA)
         web, discovery = {"port": self.metrics_port}, values.get("discovery", {}) | {"port": self.udp_port}
@@ -110,7 +118,7 @@ class PodTest(ChartTestCase):
         return self.helm("install", values | ports)
 
     def start_broker(self):
-        pod = LocalPod(self, broker_pod([self.get("statefulset/flota")]))
+        pod = LocalPod(self, broker_pod([self.get("statefulset/flota")]), next(self._broker_ips))
         process = pod.start()
         wait_for(lambda: len(pod.probes()) == 3, lambda: process.stderr() + process.stdout())
         return pod, process
@@ -164,7 +172,6 @@ class PodTest(ChartTestCase):
         pod = one(self.dry_run(text), "Deployment")["spec"]["template"]
         specs = (pod["spec"] | {"containers": [sidecar]} for sidecar in pod["spec"]["initContainers"])
         gateway, consumer = (LocalPod(self, pod | {"spec": spec}) for spec in specs)
-        del consumer.env["FLOTA_DISCOVER"]
         logs = gateway.start().stderr, consumer.start().stderr
         self.assert_runs(service, "flota", "send", "orders", '{"order": 7}')
         wait_for(lambda: "application_down" in consumer.get("/readyz")[1], logs[1])
@@ -239,7 +246,7 @@ class PodTest(ChartTestCase):
         self.assertEqual(leaving.probes(), ["startupProbe", "livenessProbe"])
         grace = self.get("statefulset/flota")["spec"]["template"]["spec"]["terminationGracePeriodSeconds"]
         self.assertEqual(process.wait(grace), 0, process.stderr())
-        flags = ("--group=billing", "--max=50", "--idle=30s", "--json")
+        flags = ("--group=billing", "--max=50", "--idle=30s", "--json", f"--bootstrap={staying.ip}:{self.port}")
         received = json_lines(self.assert_runs(service, "flota", "consume", "orders", *flags))
         self.assertCountEqual([message["body"] for message in received], bodies)
         self.assertEqual({message["broker"] for message in received}, {f"{staying.ip}:{self.port}"})

@@ -31,7 +31,7 @@ podManagementPolicy: ""
 # The TCP port of each broker, with or without TLS.
 port: 6379
 # The family of the pods' primary addresses: IPv4 or IPv6.
-# With IPv6, services need FLOTA_DISCOVER=[::]:63000. @imqueue supports only IPv4.
+# With IPv6, services that listen for announcements need FLOTA_DISCOVER=[::]:63000. @imqueue supports only IPv4.
 ipFamily: IPv4
 
 # A broker has no CPU limit by default, because throttling delays every client of a single-threaded server.

@@ -73,6 +73,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       env:
+        - {name: FLOTA_DISCOVER, value: {{ include "flota.discover" $root | quote }}}
         {{- include "flota.serviceEnv" $root | nindent 8 }}
         {{- with $dash.keyNamespace }}
         - {name: FLOTA_NAMESPACE, value: {{ replace "$" "$$" . | quote }}}

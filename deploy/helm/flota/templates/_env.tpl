@@ -22,6 +22,8 @@
   value: {{ ternary "[$(POD_IP)]" "$(POD_IP)" $ipv6 | quote }}
 - name: FLOTA_SELECTOR
   value: "{{ .Values.discovery.label.key }}={{ include "flota.fleetLabelValue" . }}"
+- name: FLOTA_BOOTSTRAP
+  value: {{ include "flota.bootstrap" . | quote }}
 - name: REDIS_BROADCAST_NAME
   value: {{ .Values.discovery.name | quote }}
 - name: REDIS_BROADCAST_PORT
@@ -34,7 +36,7 @@
 - name: FLOTA_DRAIN_ON_STOP
   value: "{{ .Values.drain.timeoutSeconds }}s"
 - name: FLOTA_DISCOVER
-  value: "{{ $any }}:{{ .Values.discovery.port }}"
+  value: {{ include "flota.discover" . | quote }}
 {{- else }}
 - name: FLOTA_DRAIN_ON_STOP
   value: "off"

@@ -1,7 +1,14 @@
 {{/* What a pod needs to use the fleet. The dashboard has it, and the notes print it for other services. */}}
 
+{{- define "flota.bootstrap" -}}
+{{ include "flota.name" . }}.{{ .Release.Namespace }}.svc:{{ .Values.port }}
+{{- end -}}
+
+{{- define "flota.discover" -}}
+{{ ternary "[::]" "0.0.0.0" (eq .Values.ipFamily "IPv6") }}:{{ .Values.discovery.port }}
+{{- end -}}
+
 {{- define "flota.serviceEnv" -}}
-- {name: FLOTA_DISCOVER, value: "{{ ternary "[::]" "0.0.0.0" (eq .Values.ipFamily "IPv6") }}:{{ .Values.discovery.port }}"}
 - {name: REDIS_BROADCAST_NAME, value: {{ quote .Values.discovery.name }}}
 {{- if .Values.auth.enabled }}
 - {name: FLOTA_PASSWORD_FILE, value: /etc/flota/password}

@@ -41,10 +41,15 @@ class Tls(BrokerTestCase):
         variables = self.server("subjectAltName=DNS:*.fleet.test", passphrase=passphrase)
         self.assert_refused("cannot read a private key", "IMQ_TLS_KEY_PASSPHRASE_FILE", **variables)
         variables["IMQ_TLS_KEY_PASSPHRASE_FILE"] = self.file("passphrase", passphrase + "\n")
+
+        def encrypt_with(cipher):
+            convert = ("openssl", "pkcs8", "-topk8", "-v2", cipher, "-in", variables["IMQ_TLS_KEY_FILE"])
+            converted = run(*convert, "-passin", "env:SECRET", "-passout", "env:SECRET", env={"SECRET": passphrase})
+            variables["IMQ_TLS_KEY_FILE"] = self.file(f"{cipher}.key", converted.stdout)
+
+        encrypt_with("des3")
         self.assert_refused("the announcer cannot decrypt", "openssl pkcs8 -topk8 -v2 aes-256-cbc", **variables)
-        convert = ("openssl", "pkcs8", "-topk8", "-v2", "aes-256-cbc", "-in", variables["IMQ_TLS_KEY_FILE"])
-        converted = run(*convert, "-passin", "env:SECRET", "-passout", "env:SECRET", env={"SECRET": passphrase})
-        variables["IMQ_TLS_KEY_FILE"] = self.file("aes.key", converted.stdout)
+        encrypt_with("aes-256-cbc")
         broker = self.broker(**variables)
         self.watch(**self.client | {"FLOTA_TLS_SERVER_NAME": "a.fleet.test"})("ready", broker.address)
         printed = run(ENTRYPOINT, env=broker.env | {"IMQ_PRINT_CONFIG": "1"}).stdout

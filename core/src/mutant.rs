@@ -265,6 +265,7 @@ mutants! {
     CopyReplacesRoster, "copy-replaces-roster", "a process forgets the roster entries that the last copy lacks";
     RosterUnrepaired, "roster-unrepaired", "a stale copy of the roster is not repaired";
     OnlySeedsPolled, "only-seeds-polled", "a client follows the roster only at its bootstrap addresses";
+    MissingReplicaIgnored, "missing-replica-ignored", "a new client uses a listed primary at once although it lacks a replica";
     ExpiredNotVisited, "expired-not-visited", "a client never returns to a listed broker that has expired";
 }
 

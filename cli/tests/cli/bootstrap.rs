@@ -76,6 +76,25 @@ fn without_udp_every_broker_is_replaced_under_load_and_no_message_is_lost() {
     });
 }
 
+/// As behind a headless Service, each announcer may reach only its own server by the name itself.
+#[cfg(target_os = "linux")]
+#[test]
+fn brokers_that_start_together_behind_one_name_become_one_fleet() {
+    require_redis!();
+    let hosts = "f=$(mktemp) && printf '127.0.0.%s fleet.test\\n' 2 3 4 >$f && mount --bind $f /etc/hosts && rm $f";
+    crate::isolation::in_namespace(&format!("ip link set lo up && {hosts} && export RESOLV_MULTI=on"), || {
+        let servers = [2, 3, 4].map(|host| {
+            let mut server = Redis::on_port(6379, &["--bind", &format!("127.0.0.{host}"), "--protected-mode", "no"]);
+            server.address.set_ip([127, 0, 0, host].into());
+            server
+        });
+        let _announcers =
+            [0, 1].map(|at| announce(&servers[at], "fleet.test", &["--advertise", &servers[at].address()]));
+        servers.iter().for_each(|on| servers[..2].iter().for_each(|server| until_listed(on, server, "up")));
+        assert_eq!(used("fleet.test", &[], &servers), [true, true, false]);
+    });
+}
+
 #[test]
 fn a_managed_server_joins_by_command_and_leaves_by_a_drain() {
     require_redis!();
@@ -116,7 +135,7 @@ fn after_a_failover_the_old_primary_still_leads_to_the_fleet() {
     eventually(|| servers[0].text(&["INFO", "replication"]), |info| info.contains("state=online"));
     assert_eq!(servers[0].text(&["FAILOVER"]), "OK");
     until_listed(&servers[0], &servers[1], "up");
-    until_listed(&servers[0], &servers[0], "down");
+    until_listed(&servers[0], &servers[0], "replica");
     through(&old, &["send", "orders", "after"]).succeeded();
     worker.until(|line| line["body"] == "after");
 }
@@ -128,7 +147,7 @@ fn a_running_client_finds_the_replica_of_its_only_broker() {
     let [old, new] = [0, 1].map(|at| servers[at].address());
     servers[1].text(&["REPLICAOF", "127.0.0.1", &servers[0].address.port().to_string()]);
     let (first, _second) = (join(&servers[0], &servers[0], &[]), announce(&servers[1], &old, &[]));
-    until_listed(&servers[1], &servers[1], "down");
+    until_listed(&servers[1], &servers[1], "replica");
     let watch = Running::start(&["watch", "--json", "--bootstrap", &old]);
     watch.until(|line| line["event"] == "ready");
     drop(first);

@@ -19,6 +19,11 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// The store id, which is empty before the first synchronisation.
+    pub(crate) fn store(&self) -> &Arc<str> {
+        &self.store_id
+    }
+
     pub(crate) fn new(store_id: Arc<str>, primary: Option<Endpoint>, is_connected: bool) -> Self {
         Self { store_id, primary, is_connected, is_replaced: false }
     }

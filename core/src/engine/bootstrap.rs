@@ -59,11 +59,12 @@ impl Engine {
         let Some(announcer) = self.announcer.as_ref().filter(|_| self.bootstrap.is_some()) else { return };
         let Some(server) = self.fleet().next() else { return };
         let is_replica = server.unready.is_some_and(|why| why.reason == UnreadyReason::Replica);
+        let replica_of = self.brokers.fleet.replica(server.id).filter(|_| is_replica).map(|it| it.store().clone());
         let store = announcer.announced_to().and(self.brokers.links.facts(server.id)).map(|facts| facts.store.clone());
         let address = announcer.address().clone();
         self.follow_roster(|bootstrap, cx| match store {
             Some(store) => bootstrap.on_up(&address, &store, cx),
-            None => bootstrap.on_down(&address, is_replica, cx),
+            None => bootstrap.on_down(&address, replica_of.as_deref(), cx),
         });
     }
 }

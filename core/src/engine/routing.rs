@@ -194,8 +194,10 @@ impl Engine {
         let (placement, cx) = self.lend_placement();
         placement.join(broker, &endpoint.to_string(), &cx);
         let access = self.access_of(&endpoint);
+        let replicas = self.bootstrap.as_ref().map_or(0, |bootstrap| bootstrap.replicas_of(&endpoint));
         let (links, mut cx) = self.lend_links();
         links.open(broker, endpoint, access, &mut cx);
+        links.expect_replicas(broker, if cx.mutant(Mutant::MissingReplicaIgnored) { 0 } else { replicas });
     }
 
     fn on_forget(&mut self, broker: BrokerId) {

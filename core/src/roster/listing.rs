@@ -22,6 +22,8 @@ pub(crate) enum State {
     Up,
     /// A drain has emptied a broker without an announcer. It is read while it answers, because a drain covers one namespace.
     Drained,
+    /// The server is a replica, and no member until its promotion.
+    Replica,
     /// The announcer has withdrawn the broker.
     Down,
     /// The broker is gone for good, and its address is never dialled.
@@ -29,7 +31,7 @@ pub(crate) enum State {
 }
 
 impl State {
-    const ALL: [Self; 5] = [Self::Lost, Self::Up, Self::Drained, Self::Down, Self::Left];
+    const ALL: [Self; 6] = [Self::Lost, Self::Up, Self::Drained, Self::Replica, Self::Down, Self::Left];
 
     pub(crate) fn has_departed(self) -> bool {
         self >= Self::Down
@@ -40,6 +42,7 @@ impl State {
             Self::Lost => "lost",
             Self::Up => "up",
             Self::Drained => "emptied",
+            Self::Replica => "replica",
             Self::Down => "down",
             Self::Left => "gone",
         }

@@ -132,8 +132,8 @@ impl Admin {
         if found.is_none() && !self.client.inspect().await?.fleet.iter().any(is_replica) {
             return Err(Error::NoSuchBroker(address.clone()));
         }
-        let is_announced = |it: &&Listing| it.state() == State::Up && it.store().is_some();
-        self.edit_listing(address, |known| known.filter(is_announced).is_none().then_some(State::Up)).await?;
+        let is_announced = |it: &&Listing| matches!(it.state(), State::Up | State::Replica) && it.store().is_some();
+        self.edit_listing(address, true, |known| known.filter(is_announced).is_none().then_some(State::Up)).await?;
         let Some((store_id, unprocessed)) = found else { return Ok(()) };
         let entry = RosterEntry {
             unprocessed,
@@ -156,7 +156,7 @@ impl Admin {
             Err(error) => return Err(error),
         };
         let is_missing = |it: &&Listing| kept.is_none() && it.state() != State::Left;
-        let old = self.edit_listing(address, |known| known.filter(is_missing).map(|_| State::Left)).await?;
+        let old = self.edit_listing(address, true, |known| known.filter(is_missing).map(|_| State::Left)).await?;
         let (now_ms, mut was_listed) = (self.now_ms().await?, false);
         let is_removed = |it: &&RosterEntry| {
             it.address == *address && !it.state.has_departed() && kept.as_ref() != Some(&it.store_id)

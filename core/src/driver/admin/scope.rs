@@ -77,6 +77,12 @@ impl Shared {
         }
     }
 
+    /// How long a new client may take to try a broker. With bootstrap addresses, it can wait for the roster too.
+    fn connect_limit(&self) -> Duration {
+        let roster = if self.options.bootstraps() { DISCOVERY } else { Duration::ZERO };
+        self.connect.saturating_add(roster).min(self.send_init)
+    }
+
     pub(in crate::driver) fn certificates(&self) -> Arc<Certificates> {
         Arc::clone(&self.certificates)
     }
@@ -130,7 +136,7 @@ impl Admin {
     /// Waits briefly for the members of a client that has just started. Succeeds if there are none.
     pub(super) async fn wait_for_members(&self) -> Result<(), Error> {
         let shared = self.client.admin_shared();
-        let limit = if shared.options.bootstraps() { DISCOVERY.saturating_add(shared.connect) } else { DISCOVERY };
+        let limit = if shared.options.bootstraps() { shared.connect_limit() } else { DISCOVERY };
         self.wait(limit.min(shared.send_init), |fleet| !fleet.is_empty()).await?;
         self.wait_for_others().await
     }
@@ -146,7 +152,7 @@ impl Admin {
             self.wait_for_roster(shared.send_init).await?;
         }
         let is_known = |info: &BrokerInfo| info.ready || info.leaving || info.unready.is_some();
-        self.wait(shared.connect.min(shared.send_init), |fleet| fleet.iter().all(is_known)).await.map(drop)
+        self.wait(shared.connect_limit(), |fleet| fleet.iter().all(is_known)).await.map(drop)
     }
 
     /// Waits until the fleet satisfies `wanted`. Returns false on timeout.

@@ -107,6 +107,17 @@ impl Bootstrap {
         self.seeds.get_key_value(address).or_else(by_name).map(|(seed, _)| seed)
     }
 
+    /// How many replicas the roster lists for the broker at `address`. Counts do not say, so they give the greatest number.
+    pub(crate) fn replicas_of(&self, address: &Endpoint) -> usize {
+        match self.membership.listing(address).filter(|listing| !listing.state().has_departed()) {
+            _ if self.own.is_some() || self.membership.state(address).is_none() => 0,
+            Some(of) => {
+                self.membership.listings().filter(|it| it.state() == State::Replica && it.store() == of.store()).count()
+            }
+            None => usize::MAX,
+        }
+    }
+
     pub(crate) fn on_ready(&mut self, broker: BrokerId, address: Endpoint) {
         if self.own.is_none() {
             self.peers.get_mut(&address).into_iter().for_each(Peer::on_answered);
@@ -178,7 +189,7 @@ impl Bootstrap {
                 // Clients with other bootstrap addresses do not read this server, so it gets messages only if there is no other.
                 None if peer.is_unlisted() && self.membership.is_empty() => Standing::Member,
                 None if peer.is_missing() && !self.membership.is_empty() => Standing::ReadOnly,
-                Some(State::Down | State::Left) | None => Standing::Withdrawn,
+                Some(State::Replica | State::Down | State::Left) | None => Standing::Withdrawn,
             };
             let version =
                 (state == Some(State::Up)).then(|| self.membership.listing(address).map_or(0, Listing::version));
@@ -246,7 +257,10 @@ impl Bootstrap {
     fn to_visit(&self, is_cut_off: bool, cx: &Cx<'_>) -> Vec<Endpoint> {
         // A withdrawn address may belong to another server by now, so it is the last resort.
         let has_no_seed = self.seeds.keys().all(|seed| self.peers.get(seed).is_some_and(|peer| peer.error().is_some()));
-        let searches = has_no_seed && (is_cut_off || self.own.as_ref().is_some_and(|own| own.is_new(cx)));
+        let searches = is_cut_off || self.own.as_ref().is_some_and(|own| own.is_new(cx));
+        // A broker that restarts without its data cannot find a fleet whose bootstrap addresses have died.
+        let is_recent =
+            |it: &Listing| Duration::from_millis(wall_ms(cx).abs_diff(it.version())) < cx.config.timing.forget;
         let is_wanted = |address: &Endpoint, peer: &Peer| match self.membership.state(address) {
             _ if peer.is_member() && !is_cut_off => false,
             _ if self.seed_of(address).is_some() => true,
@@ -254,7 +268,8 @@ impl Bootstrap {
             Some(State::Up | State::Lost | State::Drained) => {
                 self.own.is_some() || !cx.mutant(Mutant::ExpiredNotVisited)
             }
-            Some(State::Down) => searches,
+            Some(State::Replica) => self.own.is_some() || is_cut_off,
+            Some(State::Down) => has_no_seed && (searches || self.membership.listing(address).is_some_and(is_recent)),
             Some(State::Left) | None => false,
         };
         self.peers

@@ -19,17 +19,14 @@ const FLUSH: Duration = Duration::from_secs(1);
 /// The shortest time between two corrections of the own listing, in case another writer insists on its version.
 const CORRECTION: Duration = Duration::from_secs(1);
 
-/// A replica keeps its listing in a fleet with fewer members than this. A larger fleet does not lose all primaries at once, and
-/// its replicas would displace each other's listings.
-const SMALL_FLEET: usize = 8;
-
 /// An announcer's broker.
 #[derive(Default)]
 pub(super) struct Own {
     address: Option<Endpoint>,
     /// The store id, while the broker is announced.
     store: Option<String>,
-    is_replica: bool,
+    /// The store id, while the server is a replica.
+    replica_of: Option<String>,
     changed_at: Mono,
     corrected_at: Option<Mono>,
 }
@@ -61,14 +58,15 @@ impl Bootstrap {
     }
 
     /// The announcer does not announce its broker. It says so only once, because another server may take the address.
-    ///
-    /// A replica is listed as down too, so that a client whose every broker has died can find it after its promotion.
-    pub(crate) fn on_down(&mut self, address: &Endpoint, is_replica: bool, cx: &Cx<'_>) {
+    /// `replica_of` is the store id if the server is a replica.
+    pub(crate) fn on_down(&mut self, address: &Endpoint, replica_of: Option<&str>, cx: &Cx<'_>) {
         let Some(own) = &mut self.own else { return };
-        own.is_replica = is_replica;
-        if own.store.take().is_some() || (is_replica && own.address.is_none()) {
+        let is_new_replica = replica_of.is_some() && own.replica_of.as_deref() != replica_of;
+        own.replica_of = replica_of.map(String::from);
+        if own.store.take().is_some() || is_new_replica {
             own.changed_at = cx.now.mono;
-            self.membership.set(own.address.get_or_insert_with(|| address.clone()), State::Down, None, wall_ms(cx));
+            let state = if is_new_replica { State::Replica } else { State::Down };
+            self.membership.set(own.address.get_or_insert_with(|| address.clone()), state, replica_of, wall_ms(cx));
             self.spread(true, cx);
         }
     }
@@ -89,19 +87,15 @@ impl Bootstrap {
         let refused = known.and_then(|known| copy.stored(known).filter(|stored| *stored > known));
         let is_right = refused.is_none() && known.is_some_and(|it| it.state() == State::Up && it.store().is_some());
         let may_correct = own.corrected_at.is_none_or(|at| cx.now.mono.since(at) >= CORRECTION);
-        let is_forgotten = known.is_none_or(|it| it.state() == State::Left) && self.membership.members() < SMALL_FLEET;
-        let state = match own.store {
-            Some(_) if may_correct && !is_right => State::Up,
-            None if may_correct && own.is_replica && is_forgotten => State::Down,
+        let (state, store) = match (&own.store, &own.replica_of) {
+            (Some(store), _) if may_correct && !is_right => (State::Up, store),
+            (_, Some(store)) if may_correct && known.is_none_or(|it| it.state().has_departed()) => {
+                (State::Replica, store)
+            }
             _ => return,
         };
         own.corrected_at = Some(cx.now.mono);
-        self.membership.set(
-            &address,
-            state,
-            own.store.as_deref(),
-            refused.map_or(0, Listing::version).max(wall_ms(cx)),
-        );
+        self.membership.set(&address, state, Some(store), refused.map_or(0, Listing::version).max(wall_ms(cx)));
         self.spread(false, cx);
     }
 
@@ -131,6 +125,7 @@ impl Bootstrap {
             _ if judge.is_none() || listing.store().is_none() => {}
             State::Up | State::Lost if is_gone => self.amend(address, State::Left, wall_ms(cx), cx),
             State::Up if silence >= LOST_AFTER => self.amend(address, State::Lost, 0, cx),
+            State::Replica if silence >= LOST_AFTER => self.amend(address, State::Down, 0, cx),
             State::Lost if peer.has_succeeded() => self.amend(address, State::Up, 0, cx),
             _ => {}
         }
@@ -139,7 +134,7 @@ impl Bootstrap {
     pub(super) fn amend(&mut self, address: &Endpoint, state: State, least: u64, cx: &Cx<'_>) {
         if self.membership.amend(address, state, least) {
             // Otherwise an announcer that alone cannot reach a broker would answer each correction at once.
-            if state == State::Lost {
+            if matches!(state, State::Lost | State::Down) {
                 self.peers.get_mut(address).into_iter().for_each(Peer::on_answered);
             }
             self.spread(false, cx);

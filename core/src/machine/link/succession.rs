@@ -14,7 +14,7 @@
 //!
 //! With the default timing, clients leave an old primary within 2 s of the promotion. A new client with a fixed list
 //! holds a primary with replicas until the other listed servers have answered, for at most `STARTUP`. With discovery it
-//! holds it for all of that time.
+//! holds it for all of that time. With bootstrap addresses it also holds a primary that lacks a listed replica.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -35,6 +35,8 @@ use crate::time::Mono;
 
 /// How long a new client needs to reach every broker, at the default announcement interval of one second.
 const STARTUP: Duration = Duration::from_millis(1_200);
+/// How long a new client needs to find a promoted replica in the roster: one second for its announcer, and two polls at most.
+const LISTED: Duration = Duration::from_millis(2_400);
 /// How long a promoted server waits for the replication ids of the other servers of its store.
 const REFRESH: Duration = Duration::from_millis(500);
 /// How long a successor may be unreachable before its predecessor is used again. Sentinel may fall back to that server,
@@ -56,6 +58,8 @@ pub(super) struct Succession {
     seen: Seen,
     /// Whether the server has or is a replica. `None` until a handshake has shown it.
     is_replicated: Option<bool>,
+    /// How many replicas the roster lists for the server.
+    listed_replicas: usize,
     /// The end of the hold.
     held_until: Option<Mono>,
     /// An `INFO` that reads the lineage again has no reply yet.
@@ -80,6 +84,11 @@ impl Succession {
         !self.store.is_empty() && self.store == other.store
     }
 
+    /// Whether a replica may have been promoted, and not be listed as a member yet.
+    fn lacks_replica(&self) -> bool {
+        self.lineage.replicas().len() < self.listed_replicas
+    }
+
     fn is_promoted(&self) -> bool {
         self.lineage.promoted_from().is_some() || self.promoted_at.is_some()
     }
@@ -100,6 +109,11 @@ impl Link {
 }
 
 impl Links {
+    /// Sets how many replicas the roster lists for a broker that has just joined.
+    pub(crate) fn expect_replicas(&mut self, broker: BrokerId, replicas: usize) {
+        self.links.get_mut(broker).into_iter().for_each(|link| link.succession.listed_replicas = replicas);
+    }
+
     /// Handles a primary that has completed the handshake. It becomes ready, held or refused.
     pub(super) fn on_primary(&mut self, id: ConnId, broker: BrokerId, mut facts: Facts, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
@@ -115,7 +129,8 @@ impl Links {
         }
         known.is_replicated = Some(facts.lineage.has_backlog() || known.is_promoted());
         known.seen = Seen::Other;
-        known.held_until = Some((now + REFRESH).max(self.started + STARTUP));
+        known.held_until =
+            Some((now + REFRESH).max(self.started + if known.lacks_replica() { LISTED } else { STARTUP }));
         self.has_replicas |= known.is_replicated == Some(true);
         facts.is_newly_named &= now < self.started + STARTUP;
         if let Some(conn) = self.conns.get_mut(id) {
@@ -230,6 +245,9 @@ impl Links {
         }
         if self.others_of_store(broker).any(|(_, other)| other.succession.is_refreshing) {
             return Some(Mono::NEVER);
+        }
+        if link.succession.lacks_replica() {
+            return Some(self.started + LISTED);
         }
         let is_incomplete = cx.config.discovery.is_some() || self.has_untried();
         is_incomplete.then(|| self.started + STARTUP)

@@ -24,19 +24,38 @@ fn a_changing_fleet_converges_and_strands_no_message() {
     check(seeds(), |seed| scenario(&Model::new(seed))).unwrap();
 }
 
+/// In the first, a reply is lost from a broker that the worker then forgets. In the second, a withdrawn broker returns without
+/// its data, and no other process has its address as a bootstrap address.
+#[test]
+fn seeds_with_rare_faults_pass() {
+    for seed in [1_210, 2_248] {
+        scenario(&Model::new(seed)).run().unwrap();
+    }
+}
+
+#[test]
+fn a_new_process_avoids_a_primary_whose_successor_is_not_listed_yet() {
+    check(seeds(), |seed| short_process_after_failover(&Model::with_replicas(seed))).unwrap();
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn each_oracle_catches_its_mutants() {
-    use flota_core::mutant::Mutant::{CopyReplacesRoster, ExpiredNotVisited, OnlySeedsPolled, RosterUnrepaired};
+    use flota_core::mutant::Mutant::{
+        CopyReplacesRoster, ExpiredNotVisited, MissingReplicaIgnored, OnlySeedsPolled, RosterUnrepaired,
+    };
     for (mutant, text) in [
         (CopyReplacesRoster, "removed a reachable broker"),
         (RosterUnrepaired, "the roster on"),
         (ExpiredNotVisited, "has not converged"),
         (OnlySeedsPolled, "stranded"),
+        (MissingReplicaIgnored, "stranded"),
     ] {
         let is_caught = |seed| {
-            let model = Model::new(seed);
-            let apps = scenario(&model).options(move |options| {
+            let fails_over = mutant == MissingReplicaIgnored;
+            let model = if fails_over { Model::with_replicas(seed) } else { Model::new(seed) };
+            let build = if fails_over { short_process_after_failover } else { scenario };
+            let apps = build(&model).options(move |options| {
                 let mut options = model.options(options);
                 // Messages are stranded only if the producer knows more brokers than the workers.
                 let is_spared = text == "stranded" && options.config().service.as_deref() == Some("producer");
@@ -49,8 +68,38 @@ fn each_oracle_catches_its_mutants() {
     }
 }
 
+/// A process starts just after a promotion, sends and exits. The old primary would confirm its messages, and discard them.
+fn short_process_after_failover(model: &Model) -> Apps {
+    let (sender, model) = (model.clone(), model.clone());
+    let send = async move |client: Client, env: Env| {
+        sleep(SECOND / 50).await;
+        for _ in 0..3 {
+            send_one(&client, &env, &sender).await;
+        }
+        client.close(SECOND).await.map(drop)
+    };
+    fleet(&model).service("cron", 1, send).test(async move |_, env| {
+        sleep(2 * SECOND + Duration::from_millis(env.random() % 1_000)).await;
+        env.kill("worker", 0, 15 * SECOND);
+        env.kill("worker", 1, 15 * SECOND);
+        assert!(model.may_fail_over(0));
+        env.fail_over(0);
+        env.kill("cron", 0, Duration::from_millis(env.random() % 1_000));
+        sleep(20 * SECOND).await;
+        assert_eq!(model.stranded(), None);
+        Ok(())
+    })
+}
+
 fn scenario(model: &Model) -> Apps {
-    let [for_options, for_worker, for_producer, model] = [(); 4].map(|()| model.clone());
+    let (for_producer, model) = (model.clone(), model.clone());
+    let apps = fleet(&model).service("producer", 1, |client, env| produce(client, env, for_producer));
+    apps.test(|client, env| Operator { client, env, model }.run())
+}
+
+/// The servers, their announcers and two workers.
+fn fleet(model: &Model) -> Apps {
+    let (for_options, for_worker) = (model.clone(), model.clone());
     let apps = Apps::new(model.seed()).brokers(3).spare_brokers(BROKERS - 3);
     let mut apps = if model.has_replicas() { apps.replicas() } else { apps };
     for server in model.servers() {
@@ -61,8 +110,6 @@ fn scenario(model: &Model) -> Apps {
     }
     apps.options(move |options| for_options.options(options))
         .service("worker", 2, |client, env| work(client, env, for_worker))
-        .service("producer", 1, |client, env| produce(client, env, for_producer))
-        .test(|client, env| Operator { client, env, model }.run())
 }
 
 async fn work(client: Client, env: Env, model: Model) -> HandlerResult {
@@ -74,13 +121,17 @@ async fn work(client: Client, env: Env, model: Model) -> HandlerResult {
 async fn produce(client: Client, env: Env, model: Model) -> HandlerResult {
     model.watch("producer 0".into(), &client);
     loop {
-        let body = env.random().to_string();
-        model.on_sending(&body);
-        if let Ok(stored) = client.topic("orders").send(body.clone()).await {
-            let fleet = client.fleet();
-            model.on_stored(&body, &fleet.iter().find(|it| it.id == stored.broker).unwrap().address);
-        }
+        send_one(&client, &env, &model).await;
         sleep(SECOND / 3).await;
+    }
+}
+
+async fn send_one(client: &Client, env: &Env, model: &Model) {
+    let body = env.random().to_string();
+    model.on_sending(&body);
+    if let Ok(stored) = client.topic("orders").send(body.clone()).await {
+        let fleet = client.fleet();
+        model.on_stored(&body, &fleet.iter().find(|it| it.id == stored.broker).unwrap().address);
     }
 }
 

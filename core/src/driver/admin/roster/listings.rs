@@ -18,14 +18,15 @@ use crate::roster::{Listing, MAX_MEMBERS, Membership, RosterCopy, Rules, State};
 
 impl Admin {
     /// Gives `address` the state that `decide` returns for its newest listing, which may be one that clients refuse. Returns the
-    /// state that it has replaced.
+    /// state that it has replaced. Without `is_shared`, it touches no key outside the client's namespace.
     pub(super) async fn edit_listing(
         &self,
         address: &Endpoint,
+        is_shared: bool,
         decide: impl FnOnce(Option<&Listing>) -> Option<State>,
     ) -> Result<Option<State>, Error> {
         let (brokers, now_ms) = (self.ready_in(&self.client.fleet()), self.now_ms().await?);
-        let copies = join_all(brokers.iter().map(Broker::listings).collect()).await;
+        let copies = join_all(brokers.iter().map(|it| it.listings(is_shared)).collect()).await;
         let stored = || copies.iter().flatten().flat_map(|(_, copy)| copy.listings());
         let known = stored().filter(|listing| listing.address() == address).max();
         let Some((state, broker)) = decide(known).zip(brokers.iter().min_by_key(|it| it.info.address == *address))
@@ -65,7 +66,8 @@ impl Admin {
             (State::Drained, false) => Some(State::Up),
             _ => None,
         };
-        let warning = match self.edit_listing(address, decide).await {
+        let is_shared = self.client.admin_shared().options.bootstraps();
+        let warning = match self.edit_listing(address, is_shared, decide).await {
             Ok(Some(_)) if is_drained && self.client.namespace().is_some() => {
                 Diagnostic::warning("drain_other_namespaces", "the broker now gets no messages in any namespace")
                     .with_remedy("if other namespaces use it, drain them too before you stop it")
@@ -85,7 +87,7 @@ impl Admin {
         let Some(broker) = broker else { return Ok(()) };
         let mut membership = Membership::new(self.rules().map_err(|why| broker.refused(&why))?);
         let copy = broker.read(RosterCopy::read_by_script(key), RosterCopy::parse).await?;
-        membership.merge(&broker.listings().await?.1, 0);
+        membership.merge(&broker.listings(true).await?.1, 0);
         broker.repair(&membership, key, &copy).await
     }
 
@@ -101,12 +103,13 @@ impl Admin {
 }
 
 impl Broker {
-    /// The key and the contents of the roster that all namespaces share, or of the client's own if the ACL denies that one.
-    async fn listings(&self) -> Result<(String, RosterCopy), Error> {
+    /// The key and the contents of the roster that all namespaces share, if `is_shared` and the ACL allows it, or else of the
+    /// client's own.
+    async fn listings(&self, is_shared: bool) -> Result<(String, RosterCopy), Error> {
         let read = async |key: String| {
             Ok((key.clone(), self.read(RosterCopy::read_by_script(&key), RosterCopy::parse).await?))
         };
-        match unless_refused(read(ROSTER.into()).await)? {
+        match if is_shared { unless_refused(read(ROSTER.into()).await)? } else { None } {
             Some(shared) => Ok(shared),
             None => read(self.admin.own_roster()).await,
         }

@@ -48,6 +48,10 @@ impl Model {
         Self(seed, Arc::new(Mutex::new(State { members: (0..3).map(|n| (n, n)).collect(), ..State::default() })))
     }
 
+    pub(super) fn with_replicas(seed: u64) -> Self {
+        Self::new(seed * 5 + 4)
+    }
+
     pub(super) fn seed(&self) -> u64 {
         self.0
     }

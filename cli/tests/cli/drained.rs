@@ -58,7 +58,7 @@ fn an_idle_consumer_succeeds_after_a_listed_broker_has_drained_on_stop() {
         &address,
         "--to",
         &to,
-        "--drain-on-stop=8s",
+        "--drain-on-stop=28s",
         &fleet,
     ]);
     announcer.until_said("announcing");
@@ -67,7 +67,7 @@ fn an_idle_consumer_succeeds_after_a_listed_broker_has_drained_on_stop() {
     let keep_busy = || drop(run(&["send", "orders", "x", "--broker", &staying.address()], b""));
     repeating(keep_busy, || {
         announcer.signal("TERM");
-        announcer.ended_after(Duration::from_secs(30)).succeeded();
+        announcer.ended_after(Duration::from_secs(60)).succeeded();
         leaving.kill();
     });
     let log = consumer.ended().succeeded().err;

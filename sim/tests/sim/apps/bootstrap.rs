@@ -25,10 +25,10 @@ fn a_changing_fleet_converges_and_strands_no_message() {
 }
 
 /// In the first, a reply is lost from a broker that the worker then forgets. In the second, a withdrawn broker returns without
-/// its data, and no other process has its address as a bootstrap address.
+/// its data, and no other process has its address as a bootstrap address. The third ends with a demotion.
 #[test]
 fn seeds_with_rare_faults_pass() {
-    for seed in [1_210, 2_248] {
+    for seed in [1_210, 2_248, 59_001_794] {
         scenario(&Model::new(seed)).run().unwrap();
     }
 }
@@ -165,6 +165,8 @@ impl Operator {
             sleep(longest).await;
             self.converge().await;
         }
+        // The last round can end with the demotion of an old primary, which running clients see at their next poll.
+        sleep(2 * SECOND).await;
         // A new process finds the whole fleet at once, from any broker.
         self.model.choose_bootstrap_address(3 + self.below(3));
         self.env.kill("worker", 0, Duration::ZERO);

@@ -77,7 +77,7 @@ struct Bench {
 }
 
 /// A running command. Dropping it kills the process.
-struct Flota(Child);
+pub(crate) struct Flota(pub(crate) Child);
 
 impl Bench {
     fn post(&self, concurrency: u32) -> Outcome<Vec<Figure>> {

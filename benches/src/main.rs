@@ -2,6 +2,7 @@
 
 use clap::Parser;
 
+mod bootstrap;
 mod controls;
 mod crowd;
 mod e2e;
@@ -49,6 +50,11 @@ enum Command {
   flota-benches http --rows post,gateway --rounds 1
   flota-benches http --json > benches/results/http.jsonl")]
     Http(http::Options),
+    /// Measure how soon clients with --bootstrap use a new broker, and what following the fleet costs
+    #[command(after_help = "Examples:
+  flota-benches bootstrap --rows join-4,send
+  flota-benches bootstrap --json > benches/results/bootstrap.jsonl")]
+    Bootstrap(bootstrap::Options),
     /// Measure throughput and latency against NATS JetStream (needs nats-server)
     #[command(after_help = "Examples:
   flota-benches nats --rows send --rounds 1
@@ -91,6 +97,7 @@ fn main() -> Outcome<()> {
         Command::Crowd(options) => crowd::run(&options),
         Command::Controls(options) => controls::run(&options),
         Command::Http(options) => http::run(&options),
+        Command::Bootstrap(options) => bootstrap::run(&options),
         Command::Nats(options) => e2e::nats::run(&options),
         Command::Scale(options) => scale::run(&options),
         Command::Tls(options) => e2e::tls::run(&options),

@@ -1,7 +1,7 @@
 //! Generates the tables in `benches/results/README.md` and the plots in `docs/performance/`.
 //!
 //! The inputs are in `benches/results/`: the JSON output of `e2e`, `e2e --peers`, `fleet`, `crowd`, `controls`,
-//! `http`, `nats` and `scale`.
+//! `http`, `bootstrap`, `nats` and `scale`.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -41,6 +41,7 @@ pub(crate) fn run() -> Outcome<()> {
     replace(&page, "crowd", &crowd_table(&crowd))?;
     replace(&page, "controls", &crowd_table(&read(&folder.join("controls.jsonl"))?))?;
     replace(&page, "http", &crowd_table(&read(&folder.join("http.jsonl"))?))?;
+    replace(&page, "bootstrap", &crowd_table(&read(&folder.join("bootstrap.jsonl"))?))?;
     replace(&page, "nats", &format!("{}{}", nats::HEADER, nats::lines(&nats)))?;
     replace(&page, "throughput", &throughput_table(&scores))?;
     replace(&page, "latency", &latency_table(&scores))?;

@@ -225,7 +225,9 @@ fn check_available(fleet: &[BrokerInfo]) -> Result<(), Error> {
         return Ok(());
     }
     if fleet.is_empty() {
-        return Err(Error::unavailable("no broker was found; set FLOTA_BROKERS or FLOTA_BOOTSTRAP, or check that brokers are announced"));
+        return Err(Error::unavailable(
+            "no broker was found; set FLOTA_BROKERS or FLOTA_BOOTSTRAP, or check that brokers are announced",
+        ));
     }
     let describe = |broker: &BrokerInfo| {
         format!("{}: {}", broker.address, broker.unready.as_ref().map_or("no answer", |unready| &unready.detail))

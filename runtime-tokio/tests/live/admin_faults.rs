@@ -424,6 +424,7 @@ async fn drain_needs_a_constant_number_of_commands_per_topic() {
         drain.look().await.unwrap();
         let idle = client.inspect().await.unwrap().stats.ops - commands;
         // For each hundred topics: one command for the streams, and one for the settings on each broker.
-        assert!(idle < 20 + 6 * topics.div_ceil(100), "{idle} commands to look at {topics} finished topics");
+        // After 20 s, a look makes two passes, and also reads the listings on each broker.
+        assert!(idle < 22 + 6 * topics.div_ceil(100), "{idle} commands to look at {topics} finished topics");
     }
 }

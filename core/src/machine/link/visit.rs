@@ -29,9 +29,9 @@ impl Links {
         if let Some(id) = self.visit_to(&address) {
             return self.emit(id, command, Route::Own(Own::Visit), cx);
         }
-        let (nobody, now) = (BrokerId::from_parts(u32::MAX, u32::MAX), cx.now.mono);
+        let (no_broker, now) = (BrokerId::from_parts(u32::MAX, u32::MAX), cx.now.mono);
         let conn = self.conns.insert_with(|id| {
-            let conn = Conn::new(nobody, Role::Visit, cx.timers.register(Timer::Conn(id)), now);
+            let conn = Conn::new(no_broker, Role::Visit, cx.timers.register(Timer::Conn(id)), now);
             cx.timers.arm(conn.timer, conn.deadline(&cx.config.timing));
             conn
         });

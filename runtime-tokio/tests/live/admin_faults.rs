@@ -421,10 +421,12 @@ async fn drain_needs_a_constant_number_of_commands_per_topic() {
         assert_eq!(empty(&drain).await, topics * 60);
         let commands = client.inspect().await.unwrap().stats.ops;
         assert!(commands < 25 * topics + 100, "{commands} commands for {topics} topics");
+        assert!(drain.disconnect_producers().await.unwrap() && drain.look().await.unwrap().is_empty());
+        let commands = client.inspect().await.unwrap().stats.ops;
         drain.look().await.unwrap();
         let idle = client.inspect().await.unwrap().stats.ops - commands;
         // For each hundred topics: one command for the streams, and one for the settings on each broker.
-        // After 20 s, a look makes two passes, and also reads the listings on each broker.
+        // A look at an empty broker makes two passes, and also reads the listings on each broker.
         assert!(idle < 22 + 6 * topics.div_ceil(100), "{idle} commands to look at {topics} finished topics");
     }
 }

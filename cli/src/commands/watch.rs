@@ -27,6 +27,7 @@ const REDRAW: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(args: &WatchArgs) -> Outcome {
     let options = args.fleet.options()?;
+    let mut view = View::new(args.json, options.config().discovery.is_some());
     let mut signals = Signals::new()?;
     let client = flota_tokio::connect_with(options).await?;
     crate::monitoring::watch(&client);
@@ -35,7 +36,6 @@ pub(crate) async fn run(args: &WatchArgs) -> Outcome {
     let mut diagnostics = client.diagnostics();
     let present = client.inspect().await?;
 
-    let mut view = View::new(args.json);
     view.begin(&present)?;
     let mut redraw = tokio::time::interval(REDRAW);
     let mut marks = Box::pin(draining(client.admin(), Duration::ZERO));
@@ -164,6 +164,8 @@ struct RefusedSignature<'a> {
 #[derive(Debug)]
 struct View {
     shape: Shape,
+    /// The client listens for datagrams.
+    listens: bool,
     style: Style,
     /// The initial event printed for each broker in the snapshot. The event stream may repeat it once.
     present: BTreeMap<BrokerId, &'static str>,
@@ -183,7 +185,7 @@ enum Shape {
 }
 
 impl View {
-    fn new(json: bool) -> Self {
+    fn new(json: bool, listens: bool) -> Self {
         let terminal = io::stdout().is_terminal();
         let shape = match (json, terminal) {
             (true, _) => Shape::Json,
@@ -192,6 +194,7 @@ impl View {
         };
         Self {
             shape,
+            listens,
             style: Style::for_stream(terminal),
             present: BTreeMap::new(),
             draining: Vec::new(),
@@ -312,7 +315,7 @@ impl View {
     }
 
     fn draw(&mut self, inspection: &Inspection, refusals: &[SignatureRefusals]) -> Result<(), Failure> {
-        let text = table(inspection, &self.draining, refusals, self.style);
+        let text = table(inspection, &self.draining, refusals, self.listens, self.style);
         // Move the cursor to the top of the previous table and erase it.
         let back = if self.drawn > 0 { format!("\x1b[{}A\x1b[J", self.drawn) } else { String::new() };
         self.drawn = text.lines().count();
@@ -320,8 +323,15 @@ impl View {
     }
 }
 
-fn table(inspection: &Inspection, draining: &[Endpoint], refusals: &[SignatureRefusals], style: Style) -> String {
-    let mut table = Table::new(&["ADDRESS", "STATE", "AGE", "ANNOUNCEMENTS", "GUID", "REASON"]);
+fn table(
+    inspection: &Inspection,
+    draining: &[Endpoint],
+    refusals: &[SignatureRefusals],
+    listens: bool,
+    style: Style,
+) -> String {
+    let columns: &[&str] = if listens { &["ANNOUNCEMENTS", "GUID"] } else { &[] };
+    let mut table = Table::new(&[&["ADDRESS", "STATE", "AGE"], columns, &["REASON"]].concat());
     for broker in &inspection.fleet {
         let (state, colour) = match (broker.ready, broker.leaving) {
             (_, true) => ("leaving", AnsiColor::Yellow),
@@ -329,24 +339,28 @@ fn table(inspection: &Inspection, draining: &[Endpoint], refusals: &[SignatureRe
             (true, false) => ("ready", AnsiColor::Green),
             (false, false) => ("unready", AnsiColor::Red),
         };
-        table.row(vec![
+        let mut row = vec![
             Cell::text(&broker.address),
             Cell::text(state).painted(colour),
             Cell::number(ago(inspection.at.since(broker.joined))),
-            Cell::number(broker.announcements),
-            Cell::text(broker.guid.map_or("-".to_string(), |guid| guid.to_string())),
-            Cell::text(if broker.ready { String::new() } else { why_unready(broker) }),
-        ]);
+        ];
+        if listens {
+            row.push(Cell::number(broker.announcements));
+            row.push(Cell::text(broker.guid.map_or("-".to_string(), |guid| guid.to_string())));
+        }
+        row.push(Cell::text(if broker.ready { String::new() } else { why_unready(broker) }));
+        table.row(row);
     }
     let stats = &inspection.stats;
     let refused =
         stats.malformed.iter().sum::<u64>() + stats.other_name + stats.not_allowed + stats.fleet_full + stats.too_fast;
     let refused = refused + refusals.iter().map(SignatureRefusals::count).sum::<u64>();
+    let datagrams = format!("{} received, {refused} refused; ", output::count(stats.datagrams, "datagram"));
     let summary = format!(
-        "{} of {} ready; {} received, {refused} refused; press Ctrl-C to stop",
+        "{} of {} ready; {}press Ctrl-C to stop",
         inspection.fleet.iter().filter(|broker| broker.ready).count(),
         output::count(inspection.fleet.len() as u64, "broker"),
-        output::count(stats.datagrams, "datagram")
+        if listens { &datagrams } else { "" }
     );
     let line = |refused| {
         format!("refused {}, last from {}\n", signatures::summary(refused), SignatureRefusals::sender(refused))

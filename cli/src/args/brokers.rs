@@ -278,6 +278,10 @@ fn destination(text: &str) -> Result<Destination, &'static str> {
     }
 }
 
-pub(super) fn broker(text: &str) -> Result<Endpoint, &'static str> {
-    text.parse().map(|url: BrokerUrl| url.endpoint().clone()).map_err(|error: ConfigError| error.must)
+fn broker(text: &str) -> Result<Endpoint, &'static str> {
+    broker_url(text).map(|url| url.endpoint().clone())
+}
+
+pub(super) fn broker_url(text: &str) -> Result<BrokerUrl, &'static str> {
+    text.parse().map_err(|error: ConfigError| error.must)
 }

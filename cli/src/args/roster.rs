@@ -1,7 +1,7 @@
 //! Flags of `roster`.
 
 use clap::{Args, Subcommand};
-use flota_tokio::Endpoint;
+use flota_tokio::BrokerUrl;
 
 use super::examples;
 use super::fleet::FleetArgs;
@@ -50,8 +50,8 @@ pub(crate) struct RosterListArgs {
 #[derive(Debug, Args)]
 pub(crate) struct RosterChangeArgs {
     /// The broker's address, as `flota roster` or `flota doctor` prints it
-    #[arg(value_name = "BROKER", value_parser = super::brokers::broker)]
-    pub(crate) address: Endpoint,
+    #[arg(value_name = "BROKER", value_parser = super::brokers::broker_url)]
+    pub(crate) address: BrokerUrl,
     #[command(flatten)]
     pub(crate) common: RosterListArgs,
 }

@@ -3,7 +3,9 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use flota_tokio::{Admin, BrokerInfo, BrokerSnapshot, BrokerState, Endpoint, Error, Options, RosterEntry, RosterState};
+use flota_tokio::{
+    Admin, BrokerInfo, BrokerSnapshot, BrokerState, BrokerUrl, Endpoint, Error, Options, RosterEntry, RosterState,
+};
 use serde_json::json;
 
 use crate::args::{RosterArgs, RosterCommand};
@@ -27,8 +29,8 @@ pub(crate) async fn run(args: &RosterArgs) -> Outcome {
         let (admin, json) = (fleet.client.admin(), args.common().json);
         match &args.command {
             None | Some(RosterCommand::List(_)) => list(&admin, bootstraps, json).await?,
-            Some(RosterCommand::Add(args)) => add(&admin, &args.address, json).await?,
-            Some(RosterCommand::Remove(args)) => remove(&admin, &args.address, json).await?,
+            Some(RosterCommand::Add(args)) => add(&admin, args.address.endpoint(), json).await?,
+            Some(RosterCommand::Remove(args)) => remove(&admin, args.address.endpoint(), json).await?,
         }
         fleet.client.close(CLOSE).await?;
         Ok(End::Done)
@@ -92,8 +94,12 @@ fn state(entry: &RosterEntry, brokers: &[BrokerSnapshot]) -> &'static str {
     }
 }
 
-/// Connects to the fleet and to the server `new`. Fails if `new` would become a fleet of its own.
-async fn connect_with(new: &Endpoint, mut options: Options) -> Result<Fleet, Failure> {
+/// Connects to the fleet and to a new server. Fails if that would become a fleet of its own.
+async fn connect_with(url: &BrokerUrl, mut options: Options) -> Result<Fleet, Failure> {
+    let new = url.endpoint();
+    if url.database() != 0 {
+        return Err(Failure::usage(format!("cannot add {new}: a fleet with bootstrap addresses uses database 0")));
+    }
     if matches!(new, Endpoint::Ip(at) if at.ip().is_unspecified()) {
         return Err(Failure::usage(format!("cannot add {new}: pass the address that services connect to")));
     }

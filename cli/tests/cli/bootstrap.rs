@@ -103,6 +103,7 @@ fn a_managed_server_joins_by_command_and_leaves_by_a_drain() {
     assert_eq!(through("127.0.0.1:1", &["roster", "add", &b]).code(), 1, "it would be a fleet of its own");
     assert!(through(&a, &["send", "orders"]).succeeded().err.contains("is not in the roster"));
     through(&a, &["roster", "add", &a]).succeeded();
+    assert!(through(&a, &["roster", "add", &format!("redis://{b}/2")]).err.contains("uses database 0"));
     through(&a, &["roster", "add", &b]).succeeded();
     assert_eq!(used(&b, &["--namespace=new"], &servers), [true, true]);
     assert_eq!(through(&a, &["roster", "--json", "--namespace=newer"]).json().len(), 2);

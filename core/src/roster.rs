@@ -233,7 +233,8 @@ impl Membership {
         Ok(())
     }
 
-    fn check(&self, listing: &Listing) -> Result<(), Refusal> {
+    /// Why the current rules refuse `listing`.
+    pub(crate) fn check(&self, listing: &Listing) -> Result<(), Refusal> {
         if self.rules.name.as_deref().is_some_and(|name| unquoted(name) != listing.name()) {
             return Err(Refusal::OtherName);
         }

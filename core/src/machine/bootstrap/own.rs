@@ -85,6 +85,8 @@ impl Bootstrap {
         let known = self.membership.listing(&address);
         // A refused entry with a greater version would keep the own listing out of this copy.
         let refused = known.and_then(|known| copy.stored(known).filter(|stored| *stored > known));
+        // The key file may have been replaced by one without the old key.
+        let known = known.filter(|known| self.membership.check(known).is_ok());
         let is_right = refused.is_none() && known.is_some_and(|it| it.state() == State::Up && it.store().is_some());
         let may_correct = own.corrected_at.is_none_or(|at| cx.now.mono.since(at) >= CORRECTION);
         let (state, store) = match (&own.store, &own.replica_of) {

@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use crate::support::{
-    PATIENCE, Redis, Running, broadcast_address, eventually, free_tcp_port, free_udp_port, require_redis, run,
+    Folder, PATIENCE, Redis, Running, broadcast_address, eventually, free_tcp_port, free_udp_port, require_redis, run,
 };
 
 struct Monitored {
@@ -131,6 +131,36 @@ fn an_announcer_is_ready_while_it_announces() {
     server.text(&["CLIENT", "PAUSE", "600000"]);
     announcer.expect("/readyz", 503, "not_announcing");
     assert_eq!(announcer.get("/healthz").0, 200);
+}
+
+#[test]
+fn an_announcer_with_another_name_or_key_than_its_fleet_is_degraded() {
+    require_redis!();
+    let (servers, folder) = (Redis::several(5, &[]), Folder::new());
+    let [key, wrong_key] = ["1", "2"].map(|digit| {
+        std::fs::write(folder.path().join(digit), digit.repeat(64)).unwrap();
+        format!("--announce-key-file={}", folder.path().join(digit).display())
+    });
+    let via = format!("--bootstrap={}", servers[0].address);
+    let announce = |at: usize, flags: &[&str]| {
+        Monitored::start(&[&["announce", "--redis", &servers[at].address(), &via], flags].concat())
+    };
+    let (member, _second) = (announce(0, &[&key]), crate::bootstrap::join(&servers[1], &servers[0], &[&key]));
+    for (at, flags, cause) in [
+        (2, &[&key, "--name=other"][..], "other brokers have another fleet name"),
+        (3, &[], "other brokers sign their roster entries"),
+    ] {
+        let stranger = announce(at, flags);
+        assert!(stranger.expect("/readyz", 200, cause).starts_with("degraded"));
+        stranger.process.until_said(cause);
+    }
+    let stranger = announce(4, &[&wrong_key]);
+    stranger.expect("/readyz", 200, "do not sign with this announcer's key");
+    member.process.until_said("its signature is invalid");
+    member.expect("/readyz", 200, "healthy");
+    std::fs::copy(folder.path().join("1"), folder.path().join("2")).unwrap();
+    stranger.expect("/readyz", 200, "healthy");
+    eventually(|| crate::bootstrap::used(&servers[0].address(), &[&key], &servers), |used| used[4]);
 }
 
 #[test]

@@ -47,7 +47,6 @@ fn with_a_key_only_signed_entries_are_used_also_after_a_rotation() {
     through(&a, &["roster", "remove", &c, &key]).succeeded();
     assert_eq!(through(&a, &["topics", &key]).succeeded().err, "");
     assert!(!was_contacted(&servers[2]));
-    super::announce(&servers[2], &a, &[]).until_said("clients with the key will refuse");
 }
 
 #[test]

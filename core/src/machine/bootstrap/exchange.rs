@@ -105,14 +105,8 @@ impl Bootstrap {
             self.membership.retain(|_| false);
         }
         let refusals = self.membership.merge(copy, wall_ms(cx));
-        let is_alone = self.membership.addresses().all(|at| self.own.as_ref().is_some_and(|own| own.is_at(at)));
-        self.reports.on_refusals(address, refusals, is_alone, cx);
-        if let Some(own) = &self.own {
-            let is_unsigned =
-                own.address().and_then(|at| self.membership.listing(at)).is_some_and(|it| !it.is_signed());
-            if is_unsigned && self.membership.listings().any(|it| it.is_signed() && it.state() == State::Up) {
-                self.reports.on_missing_key(cx);
-            }
+        self.report(address, refusals, cx);
+        if self.own.is_some() {
             return self.defend(copy, cx);
         }
         let Some(peer) = self.peers.get_mut(address).filter(|_| self.seeds.contains_key(address)) else { return };

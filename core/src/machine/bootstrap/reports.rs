@@ -7,18 +7,20 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Bootstrap;
+use super::own::Own;
 use super::peer::Peer;
 use crate::config::Endpoint;
 use crate::diagnostic::{Diagnostic, remedy};
 use crate::effect::Cx;
 use crate::output::{Unready, UnreadyReason};
-use crate::roster::{Refusal, Refusals};
+use crate::roster::{Refusal, Refusals, State};
 use crate::time::Mono;
 
 /// The shortest time between two warnings for one reason. A warning is repeated only if the entries have changed.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 /// The most addresses that one warning explains.
 const NAMED: usize = 5;
+const NAME: &str = "pass the fleet's name with --name (REDIS_BROADCAST_NAME)";
 const JOIN: &str = "run `flota announce --bootstrap` beside each server, or add it with `flota roster add`";
 
 #[derive(Default)]
@@ -28,12 +30,13 @@ pub(super) struct Reports {
     /// The last warning for each reason.
     warned: BTreeMap<Refusal, (Mono, (usize, String))>,
     has_reported_limit: bool,
-    has_reported_key: bool,
+    /// A server whose copy suggests that this announcer has the wrong name or key.
+    mismatch: Option<(Endpoint, Refusal)>,
 }
 
 impl Reports {
     /// Another fleet may share the servers, so its entries are reported only to a process that `is_alone`.
-    pub(super) fn on_refusals(&mut self, server: &Endpoint, refusals: Refusals, is_alone: bool, cx: &mut Cx<'_>) {
+    fn on_refusals(&mut self, server: &Endpoint, refusals: Refusals, is_alone: bool, cx: &mut Cx<'_>) {
         for (why, entries) in refusals.iter().filter(|(why, _)| is_alone || **why != Refusal::OtherName) {
             if self.warned.get(why).is_none_or(|(at, last)| last != entries && cx.now.mono.since(*at) >= WARN_EVERY) {
                 self.warned.insert(*why, (cx.now.mono, entries.clone()));
@@ -48,14 +51,6 @@ impl Reports {
         self.current = refusals;
     }
 
-    pub(super) fn on_missing_key(&mut self, cx: &mut Cx<'_>) {
-        if !core::mem::replace(&mut self.has_reported_key, true) {
-            let message =
-                "other brokers sign their roster entries, so clients with the key will refuse this unsigned one";
-            cx.report(Diagnostic::warning("roster_entry_refused", message).with_remedy("pass --announce-key-file"));
-        }
-    }
-
     pub(super) fn on_fleet_full(&mut self, address: &Endpoint, cx: &mut Cx<'_>) {
         if !core::mem::replace(&mut self.has_reported_limit, true) {
             let message =
@@ -67,7 +62,23 @@ impl Reports {
 }
 
 impl Bootstrap {
-    /// Why a client cannot follow the fleet, or an announcer cannot reach its bootstrap addresses.
+    /// Reports the entries that were refused in the copy on `server`.
+    pub(super) fn report(&mut self, server: &Endpoint, refusals: Refusals, cx: &mut Cx<'_>) {
+        let own = self.own.as_ref().and_then(Own::address);
+        let is_alone = self.membership.addresses().all(|at| Some(at) == own);
+        // A few bad entries say nothing about this announcer, nor does its own server's listing in another fleet.
+        let is_mismatch = |(why, (count, first)): &(&Refusal, &(usize, String))| match why {
+            Refusal::OtherName => is_alone && (*count > 1 || first.parse().ok().as_ref() != own),
+            Refusal::Unsigned | Refusal::BadSignature => *count >= self.membership.members(),
+            _ => false,
+        };
+        let found = own.and(refusals.iter().find(is_mismatch)).map(|(why, _)| (server.clone(), *why));
+        let answers = |at: &Endpoint| Some(at) == own || self.peers.get(at).is_some_and(Peer::has_succeeded);
+        self.reports.mismatch = found.or(self.reports.mismatch.take().filter(|(at, _)| at != server && answers(at)));
+        self.reports.on_refusals(server, refusals, is_alone, cx);
+    }
+
+    /// Why a client cannot follow the fleet, or an announcer cannot join it.
     pub(crate) fn problem(&self) -> Option<Diagnostic> {
         let polls: Option<Vec<_>> = self.polled().map(|(broker, at)| Some((at, self.polls.error(broker)?))).collect();
         if let Some(failed) = polls.and_then(|polls| failure("cannot use the roster", &polls)) {
@@ -77,8 +88,8 @@ impl Bootstrap {
         if self.own.is_some() {
             // A replica takes no writes, but clients can read its primary's roster there.
             let is_replica = |(_, why): &(_, &Unready)| why.reason == UnreadyReason::Replica && self.has_joined();
-            let seeds = seeds.filter(|seeds| !seeds.iter().any(is_replica))?;
-            return failure("cannot list the broker at any bootstrap address", &seeds);
+            let seeds = seeds.filter(|seeds| !seeds.iter().any(is_replica));
+            return self.mismatch().or_else(|| failure("cannot list the broker at any bootstrap address", &seeds?));
         }
         if self.peers.values().any(Peer::is_member) || !self.has_started() {
             return None;
@@ -96,6 +107,22 @@ impl Bootstrap {
     /// Whether an announcer has exchanged the roster with a bootstrap address or another broker.
     pub(crate) fn has_joined(&self) -> bool {
         self.peers.values().any(Peer::has_succeeded)
+    }
+
+    /// Why the clients of the other brokers would refuse an announcer's listing. The announcer stays ready, or a rollout that
+    /// changes the name or the key would stop at its first broker.
+    fn mismatch(&self) -> Option<Diagnostic> {
+        let own = self.membership.listing(self.own.as_ref()?.address()?)?;
+        let lacks_key =
+            !own.is_signed() && self.membership.listings().any(|it| it.is_signed() && it.state() == State::Up);
+        let (difference, remedy) = match self.reports.mismatch {
+            _ if lacks_key => ("sign their roster entries", "pass --announce-key-file"),
+            Some((_, Refusal::OtherName)) => ("have another fleet name", NAME),
+            Some(_) => ("do not sign with this announcer's key", "give every announcer the same key and --bootstrap"),
+            None => return None,
+        };
+        let message = format!("other brokers {difference}, so clients may use only a part of the fleet");
+        Some(Diagnostic::warning("roster_entry_refused", message).with_remedy(remedy))
     }
 }
 
@@ -123,7 +150,7 @@ fn failure(effect: &str, errors: &[(&Endpoint, &Unready)]) -> Option<Diagnostic>
 fn explain(why: Refusal, (count, first): &(usize, String)) -> (String, &'static str) {
     let (reason, remedy) = match why {
         Refusal::Malformed => ("it is malformed", "delete the field from the hash streaming:mq:roster with HDEL"),
-        Refusal::OtherName => ("it has another fleet name", "pass the fleet's name with --name (REDIS_BROADCAST_NAME)"),
+        Refusal::OtherName => ("it has another fleet name", NAME),
         Refusal::NotAllowed => (
             "it is not an IP address in the allowed networks",
             "widen --allow, add the address to --bootstrap, or use `flota roster remove`",

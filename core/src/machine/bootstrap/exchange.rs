@@ -35,11 +35,16 @@ impl Bootstrap {
         let Some(tag) = self.peers.get(&address).and_then(|peer| peer.visit()) else { return };
         self.may_postpone = result.is_err();
         let next = result.and_then(|reply| self.on_reply(&address, tag, &reply, cx));
+        let has_read = next.is_ok() && matches!(tag, RosterTag::Read { .. });
+        if has_read {
+            self.spread.on_read(&address);
+        }
         let Some(peer) = self.peers.get_mut(&address) else { return };
         if let Ok(Some((tag, command))) = next {
             peer.continue_visit(tag);
             return cx.effect(Effect::Visit(Box::new((address, Some(command)))));
         }
+        self.spread.on_visited(&address, has_read);
         peer.end_visit(next.map(drop), cx.now.mono);
         // The member's own connection may have succeeded while the visit was waiting.
         if self.polls.ready().any(|(_, ready)| *ready == address) {

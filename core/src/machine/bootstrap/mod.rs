@@ -14,6 +14,7 @@ mod own;
 mod peer;
 mod polls;
 mod reports;
+mod spread;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -27,6 +28,7 @@ use self::own::Own;
 use self::peer::{Pace, Peer};
 use self::polls::{POLL, Polls};
 use self::reports::Reports;
+use self::spread::Spread;
 use crate::announce::Keys;
 use crate::config::Endpoint;
 use crate::effect::{Cx, Effect, RosterTag, Standing, Timer};
@@ -62,6 +64,7 @@ pub(crate) struct Bootstrap {
     polls: Polls,
     /// Present in an announcer.
     own: Option<Own>,
+    spread: Spread,
     /// The key of the namespace's roster. It is used where the ACL denies the shared one, or that is empty.
     confined_key: Option<String>,
     reports: Reports,
@@ -80,6 +83,7 @@ impl Bootstrap {
             peers: BTreeMap::new(),
             polls: Polls::default(),
             own: options.config().announce.as_ref().map(|_| Own::default()),
+            spread: Spread::default(),
             confined_key: prefix.map(|prefix| format!("{prefix}{ROSTER}")),
             reports: Reports::default(),
             repairs_from: Mono::default(),
@@ -155,13 +159,7 @@ impl Bootstrap {
             cx.timers.arm_no_later(self.timer, soon);
             return;
         }
-        // A client's first visits go to the bootstrap addresses alone.
-        let seeds = self.seeds.keys().map(|seed| (seed, true));
-        let others = self.seeds.values().flatten().chain(self.membership.addresses());
-        for (address, is_urgent) in seeds.chain(others.map(|address| (address, self.own.is_some()))) {
-            let is_doubtful = matches!(self.membership.state(address), Some(State::Lost | State::Drained));
-            self.peers.entry(address.clone()).or_insert_with(|| Peer::new(is_urgent || is_doubtful, now));
-        }
+        self.add_peers(now);
         let expiry = if self.own.is_none() { self.update_fleet(cx) } else { Mono::NEVER };
         let mut peers = core::mem::take(&mut self.peers);
         peers.retain(|at, peer| {
@@ -175,6 +173,23 @@ impl Bootstrap {
     #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn owns_timer(&self, slot: TimerSlot) -> bool {
         self.timer == slot
+    }
+
+    fn add_peers(&mut self, now: Mono) {
+        for address in self.seeds.keys().chain(self.seeds.values().flatten()).chain(self.membership.addresses()) {
+            if self.peers.contains_key(address) {
+                continue;
+            }
+            let is_doubtful = matches!(self.membership.state(address), Some(State::Lost | State::Drained));
+            let mut peer = Peer::new(now);
+            if is_doubtful || self.seeds.contains_key(address) {
+                peer.hurry();
+            } else if self.own.is_some() {
+                peer.stagger(&mut self.rng);
+                self.spread.add(address);
+            }
+            self.peers.insert(address.clone(), peer);
+        }
     }
 
     /// Tells the fleet of each address whose standing has changed. Returns the time of the next expiry.
@@ -226,6 +241,9 @@ impl Bootstrap {
     fn start_visits(&mut self, cx: &mut Cx<'_>) -> Mono {
         let (now, is_cut_off) = (cx.now.mono, self.own.is_none() && self.polled().next().is_none());
         let wanted = self.to_visit(is_cut_off, cx);
+        for address in self.spread.next(&wanted, self.own.as_ref().and_then(Own::address)) {
+            self.peers.get_mut(&address).into_iter().for_each(Peer::hurry);
+        }
         let answering =
             wanted.iter().filter(|at| self.peers.get(at).is_some_and(|peer| peer.error().is_none())).count();
         let answering = u32::try_from(answering).unwrap_or(u32::MAX);
@@ -253,7 +271,7 @@ impl Bootstrap {
         Mono::NEVER
     }
 
-    /// The addresses that get visits. `is_cut_off`: this is a client without a connected member.
+    /// The addresses that get visits, in order. `is_cut_off`: this is a client without a connected member.
     fn to_visit(&self, is_cut_off: bool, cx: &Cx<'_>) -> Vec<Endpoint> {
         // A withdrawn address may belong to another server by now, so it is the last resort.
         let has_no_seed = self.seeds.keys().all(|seed| self.peers.get(seed).is_some_and(|peer| peer.error().is_some()));

@@ -75,7 +75,7 @@ impl Bootstrap {
     pub(crate) fn is_withdrawing(&self, now: Mono) -> bool {
         let is_busy = |peer: &Peer| peer.visit().is_some() && peer.error().is_none();
         self.own.as_ref().is_some_and(|own| own.address.is_some() && now.since(own.changed_at) < FLUSH)
-            && (self.polls.is_waiting() || self.peers.values().any(is_busy))
+            && (self.polls.is_waiting() || self.spread.is_waiting() || self.peers.values().any(is_busy))
     }
 
     /// Corrects the own listing after a merge of `copy`.
@@ -143,11 +143,16 @@ impl Bootstrap {
         }
     }
 
-    /// Takes a change to every server now. Those whose last visit has failed get it only if it `is_urgent`.
+    /// Takes a change to the other servers. Those whose last visit has failed get it only if it `is_urgent`.
     fn spread(&mut self, is_urgent: bool, cx: &Cx<'_>) {
         self.polls.hurry(cx.now.mono);
-        if self.own.is_some() {
-            self.peers.values_mut().filter(|peer| is_urgent || peer.error().is_none()).for_each(Peer::hurry);
+        for (address, peer) in self.peers.iter_mut().filter(|_| self.own.is_some()) {
+            match peer.error() {
+                Some(_) if !is_urgent => {}
+                // New processes read the bootstrap addresses, and a dead server must not delay the others.
+                None if !self.seeds.contains_key(address) => self.spread.add(address),
+                _ => peer.hurry(),
+            }
         }
     }
 }

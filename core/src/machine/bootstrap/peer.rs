@@ -50,10 +50,10 @@ enum Presence {
 }
 
 impl Peer {
-    pub(super) fn new(is_urgent: bool, now: Mono) -> Self {
+    pub(super) fn new(now: Mono) -> Self {
         Self {
             visit: None,
-            is_urgent,
+            is_urgent: false,
             pause: (now, 100),
             result: None,
             silent_since: None,
@@ -165,6 +165,11 @@ impl Peer {
 
     pub(super) fn hurry(&mut self) {
         self.is_urgent = true;
+    }
+
+    /// Shortens the first pause, so that addresses that were learned together are not visited together.
+    pub(super) fn stagger(&mut self, rng: &mut Rng) {
+        self.pause.1 = u32::try_from(rng.between(1, 100)).unwrap_or(100);
     }
 
     pub(super) fn next_visit(&self, pace: Pace) -> Mono {

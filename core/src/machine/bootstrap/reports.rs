@@ -72,7 +72,7 @@ impl Bootstrap {
             Refusal::Unsigned | Refusal::BadSignature => *count >= self.membership.members(),
             _ => false,
         };
-        let found = own.and(refusals.iter().find(is_mismatch)).map(|(why, _)| (server.clone(), *why));
+        let found = own.and(refusals.iter().rfind(is_mismatch)).map(|(why, _)| (server.clone(), *why));
         let answers = |at: &Endpoint| Some(at) == own || self.peers.get(at).is_some_and(Peer::has_succeeded);
         self.reports.mismatch = found.or(self.reports.mismatch.take().filter(|(at, _)| at != server && answers(at)));
         self.reports.on_refusals(server, refusals, is_alone, cx);

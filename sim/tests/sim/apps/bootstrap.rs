@@ -5,6 +5,8 @@
 
 mod model;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use flota_core::command::Command;
@@ -36,6 +38,11 @@ fn seeds_with_rare_faults_pass() {
 #[test]
 fn a_new_process_avoids_a_primary_whose_successor_is_not_listed_yet() {
     check(seeds(), |seed| short_process_after_failover(&Model::with_replicas(seed))).unwrap();
+}
+
+#[test]
+fn a_large_fleet_starts_without_a_visit_for_each_pair_and_a_join_reaches_every_server() {
+    check(seeds().take(3), |seed| large_fleet(&Model::new(seed))).unwrap();
 }
 
 #[cfg(feature = "mutants")]
@@ -87,6 +94,47 @@ fn short_process_after_failover(model: &Model) -> Apps {
         env.kill("cron", 0, Duration::from_millis(env.random() % 1_000));
         sleep(20 * SECOND).await;
         assert_eq!(model.stranded(), None);
+        Ok(())
+    })
+}
+
+/// No client follows the roster, so only the announcers repair it.
+fn large_fleet(model: &Model) -> Apps {
+    const SIZE: u32 = 48;
+    let (for_options, model, dials) = (model.clone(), model.clone(), Arc::new(AtomicU64::new(0)));
+    model.choose_bootstrap_address(0);
+    let mut apps = Apps::new(model.seed()).brokers(SIZE).spare_brokers(1).options(move |options| {
+        let mut options = for_options.options(options);
+        if options.config().announce.is_none() {
+            options.config_mut().brokers = (0..=SIZE).map(address).collect();
+        }
+        options
+    });
+    for server in 0..=SIZE {
+        let dials = dials.clone();
+        apps = apps.service(&announcer(server), 1, async move |client: Client, env: Env| {
+            sleep(9 * SECOND).await;
+            dials.fetch_add(client.inspect().await?.stats.dials, Ordering::Relaxed);
+            env.stopping().await;
+            client.close(SECOND).await.map(drop)
+        });
+    }
+    apps.test(async move |client, env| {
+        let operator = Operator { client, env, model };
+        let assert_listed = async |brokers: u32| {
+            for server in 0..SIZE {
+                let roster = operator.roster_on(server).await.unwrap();
+                assert_eq!(roster.iter().filter(|it| it.contains(" up ")).count(), brokers as usize, "server {server}");
+            }
+        };
+        sleep(10 * SECOND).await;
+        assert_listed(SIZE).await;
+        let dials = dials.load(Ordering::Relaxed);
+        assert!((SIZE..SIZE * SIZE * 3 / 4).contains(&(dials as u32)), "{dials} connections");
+        operator.env.start_broker(SIZE);
+        operator.env.kill(&announcer(SIZE), 0, Duration::ZERO);
+        sleep(SECOND / 2).await;
+        assert_listed(SIZE + 1).await;
         Ok(())
     })
 }

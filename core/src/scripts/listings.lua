@@ -15,6 +15,7 @@ if #ARGV > 1 then
     local version = string.sub(all[i], 1, 1) == '@' and string.match(all[i + 1], '^%d+') or '0'
     sum = sum + tonumber(string.sub(version, -11))
   end
-  redis.call('HSET', key, 'digest', string.format('%.0f', sum))
+  -- A copy without a digest is read in full, so the next poll adds the missing field.
+  if redis.call('HGET', key, 'listed') then redis.call('HSET', key, 'digest', string.format('%.0f', sum)) end
 end
 return redis.call('HGETALL', key)

@@ -229,6 +229,19 @@ fn single_sends_use_every_broker_and_a_host_name_is_no_further_one() {
     assert_eq!((roster.json().len(), roster.err.as_str()), (2, ""));
 }
 
+/// A name with several addresses can also lead first to an unlisted server, and then to a member.
+#[test]
+fn a_host_name_that_seems_unlisted_does_not_displace_its_member() {
+    require_redis!();
+    let servers = Redis::several(2, &[]);
+    let ([a, b], name) = ([0, 1].map(|at| servers[at].address()), format!("localhost:{}", servers[0].address.port()));
+    [&a, &b].into_iter().for_each(|new| drop(through(&a, &["roster", "add", new]).succeeded()));
+    for _ in 0..12 {
+        servers[0].text(&["HDEL", ROSTER, "listed"]);
+        assert_eq!(used(&name, &[], &servers), [true, true]);
+    }
+}
+
 #[test]
 fn a_user_who_is_confined_to_a_new_namespace_finds_the_fleet() {
     require_redis!();

@@ -216,6 +216,8 @@ impl Bootstrap {
             let first = self.rng.between(0, changes.len() as u64 - 1);
             changes.rotate_left(usize::try_from(first).unwrap_or(0));
         }
+        // A host name may lead to a member. Of two addresses of one server, the fleet keeps the one that joined first.
+        changes.sort_by_key(|(_, standing)| *standing == Standing::ReadOnly);
         changes.into_iter().for_each(|change| cx.effect(Effect::Listed(Box::new(change))));
         next
     }

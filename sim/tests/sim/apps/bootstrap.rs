@@ -27,10 +27,11 @@ fn a_changing_fleet_converges_and_strands_no_message() {
 }
 
 /// In the first, a reply is lost from a broker that the worker then forgets. In the second, a withdrawn broker returns without
-/// its data, and no other process has its address as a bootstrap address. The third ends with a demotion.
+/// its data, and no other process has its address as a bootstrap address. The third ends with a demotion. In the
+/// fourth, the producer forgets a broker before its send returns.
 #[test]
 fn seeds_with_rare_faults_pass() {
-    for seed in [1_210, 2_248, 59_001_794] {
+    for seed in [1_210, 2_248, 59_001_794, 59_003_449] {
         scenario(&Model::new(seed)).run().unwrap();
     }
 }
@@ -177,9 +178,11 @@ async fn produce(client: Client, env: Env, model: Model) -> HandlerResult {
 async fn send_one(client: &Client, env: &Env, model: &Model) {
     let body = env.random().to_string();
     model.on_sending(&body);
+    // The client can forget an old primary as soon as that has replied.
+    let before = client.fleet();
     if let Ok(stored) = client.topic("orders").send(body.clone()).await {
         let fleet = client.fleet();
-        model.on_stored(&body, &fleet.iter().find(|it| it.id == stored.broker).unwrap().address);
+        model.on_stored(&body, &fleet.iter().chain(&*before).find(|it| it.id == stored.broker).unwrap().address);
     }
 }
 

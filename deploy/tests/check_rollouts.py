@@ -140,6 +140,17 @@ class RolloutTest(ChartTestCase):
             self.assertEqual((self.kubelet.settle(), self.kubelet.uids()), ([], uids))
             self.assertEqual([found["metadata"]["name"] for found in self.get("deployments")["items"]], deployments)
 
+    def test_a_fleet_gains_its_bootstrap_address_with_a_new_image_or_by_request(self):
+        pinned, new = {"image": {"tag": "0.1.0"}}, {"image": {"tag": "next"}}
+        own = {"extraEnv": [{"name": "FLOTA_BOOTSTRAP", "value": "mine"}]}
+        self.install(pinned, self.extract_chart(LATEST_RELEASE))
+        service = f"flota.{self.namespace}.svc:6379"
+        for values, expected in [(pinned, []), (new, [service]), (new, [service]), (new | own, ["mine"])]:
+            notes = self.upgrade(values)
+            env = self.get("statefulset/flota")["spec"]["template"]["spec"]["containers"][0]["env"]
+            self.assertEqual([it["value"] for it in env if it["name"] == "FLOTA_BOOTSTRAP"], expected)
+            self.assertEqual("name: FLOTA_BOOTSTRAP" in notes, bool(expected), notes)
+
     def test_a_released_fleet_refuses_upgrades_that_would_stop_brokers_together(self):
         note = {"podAnnotations": {"note": "a"}}
         self.install(note, self.released)

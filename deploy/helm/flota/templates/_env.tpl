@@ -22,8 +22,10 @@
   value: {{ ternary "[$(POD_IP)]" "$(POD_IP)" $ipv6 | quote }}
 - name: FLOTA_SELECTOR
   value: "{{ .Values.discovery.label.key }}={{ include "flota.fleetLabelValue" . }}"
+{{- if eq (include "flota.bootstrapSource" .) "chart" }}
 - name: FLOTA_BOOTSTRAP
   value: {{ include "flota.bootstrap" . | quote }}
+{{- end }}
 - name: REDIS_BROADCAST_NAME
   value: {{ .Values.discovery.name | quote }}
 - name: REDIS_BROADCAST_PORT

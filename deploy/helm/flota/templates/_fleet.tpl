@@ -4,12 +4,16 @@
 15
 {{- end -}}
 
-{{/* Gives JSON: `set` is the StatefulSet or {}, `brokers` describes its pods, and `size` is the number that it should have. */}}
+{{/*
+Gives JSON: `set` is the StatefulSet or {}, `brokers` describes its pods, `size` is the number that it should have, and
+`containers` are those of a pod.
+*/}}
 {{- define "flota.fleet" -}}
 {{- $name := include "flota.name" . -}}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
 {{- $brokers := list -}}
 {{- $size := 0 -}}
+{{- $containers := dig "spec" "template" "spec" "containers" list $set -}}
 {{- range (lookup "v1" "Pod" .Release.Namespace "").items -}}
   {{- $labels := .metadata.labels | default dict -}}
   {{- if and (regexMatch (printf "^%s-[0-9]+$" $name) .metadata.name) (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) -}}
@@ -23,9 +27,26 @@
     {{- $brokers = append $brokers (dict "name" .metadata.name "ordinal" $ordinal "ready" $ready "stopping" $stopping "outdated" $outdated) -}}
     {{- /* After `kubectl delete --cascade=orphan`, only the pods show the size. */ -}}
     {{- if not $stopping }}{{ $size = add1 $ordinal | max $size }}{{ end -}}
+    {{- $containers = $containers | default .spec.containers -}}
   {{- end -}}
 {{- end -}}
-{{- dict "set" $set "brokers" $brokers "size" (dig "spec" "replicas" $size $set) | toJson -}}
+{{- dict "set" $set "brokers" $brokers "size" (dig "spec" "replicas" $size $set) "containers" $containers | toJson -}}
+{{- end -}}
+
+{{/*
+Who gives the brokers FLOTA_BOOTSTRAP: "chart", "extraEnv" or nothing. A running fleet gets it with its next image, because
+the variable would restart every broker, and an image of 0.1.0 ignores it.
+*/}}
+{{- define "flota.bootstrapSource" -}}
+{{- $source := "chart" -}}
+{{- range (include "flota.fleet" . | fromJson).containers -}}
+  {{- if and (eq .name "broker") (eq .image (include "flota.image" $)) -}}
+    {{- $source = "" -}}
+    {{- range .env }}{{ if eq .name "FLOTA_BOOTSTRAP" }}{{ $source = "chart" }}{{ end }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- range .Values.extraEnv }}{{ if eq .name "FLOTA_BOOTSTRAP" }}{{ $source = "extraEnv" }}{{ end }}{{ end -}}
+{{- $source -}}
 {{- end -}}
 
 {{/*

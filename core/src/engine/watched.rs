@@ -241,6 +241,7 @@ impl Watched {
         (result, self.after())
     }
 
+    #[cfg(test)]
     pub(super) fn all_started(&mut self, sub: SubId) -> Vec<Output> {
         self.engine.all_started(self.now, sub);
         self.after()

@@ -5,11 +5,15 @@
 announcer_command=()
 # NAME=VALUE pairs. Secrets go here, because other users can read a command line.
 announcer_variables=()
-drain_time=off
+drain_time=off data_volume=''
 
 configure_announcer() {
   local mode
   read_choice mode IMQ_BROKER_MODE promoter unicaster none
+  read_text data_volume FLOTA_DATA_VOLUME
+  [[ -z $data_volume || $mode == unicaster ]] ||
+    refuse "$(shown FLOTA_DATA_VOLUME) names a volume of a pod, but IMQ_BROKER_MODE is $mode" \
+      "set IMQ_BROKER_MODE=unicaster, or unset FLOTA_DATA_VOLUME"
   if [[ $mode == none ]]; then
     [[ -z ${FLOTA_METRICS:-} ]] || refuse "$(shown FLOTA_METRICS) needs the announcer, but IMQ_BROKER_MODE is none" \
       "choose another mode, or unset FLOTA_METRICS"
@@ -114,6 +118,8 @@ configure_destinations() {
       "set automountServiceAccountToken: true in the pod; outside Kubernetes, set KUBECONFIG or use promoter"
   announcer_command+=(--kubernetes)
   [[ -z $selector ]] || announcer_flag --selector "$selector" FLOTA_SELECTOR "use a label selector, such as app=shop"
+  [[ -z $data_volume ]] ||
+    announcer_flag --data-volume "$data_volume" FLOTA_DATA_VOLUME "use the name of the pod's volume that holds the data"
 }
 
 configure_drain() {

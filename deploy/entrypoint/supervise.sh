@@ -83,7 +83,8 @@ stop_server() {
   kill -s TERM "$server_pid" 2>/dev/null || true
   wait_for_status server_status "$server_pid"
   ((server_status == 0)) || log "error: the server exited with status $server_status"
-  if [[ $status == 0 && $drain_time != off ]]; then mark_drained; fi
+  # With a data volume, the announcer also exits 0 after it has skipped the drain for a restart.
+  if [[ $status == 0 && $drain_time != off && -z $data_volume ]]; then mark_drained; fi
   exit $((status != 0 ? status : server_status))
 }
 

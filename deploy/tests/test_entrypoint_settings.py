@@ -36,6 +36,7 @@ REFUSED_VARIABLES = [
     ({"FLOTA_METRICS": "127.0.0.1:9464", "IMQ_BROKER_MODE": "none"}, "needs the announcer", "unset FLOTA_METRICS"),
     ({"FLOTA_ANNOUNCE_KEY_FILE": "/missing"}, "FLOTA_ANNOUNCE_KEY_FILE", "mount the file"),
     ({"FLOTA_SELECTOR": "app=shop"}, "IMQ_BROKER_MODE is promoter", "unicaster"),
+    ({"FLOTA_DATA_VOLUME": "data"}, "IMQ_BROKER_MODE is promoter", "unicaster"),
     ({"REDIS_BROADCAST_PORT": "0"}, "REDIS_BROADCAST_PORT='0'", "1 to 65535"),
     ({"REDIS_BROADCAST_INTERVAL": "1s"}, "REDIS_BROADCAST_INTERVAL='1s'", "whole number of seconds"),
     ({"REDIS_BROADCAST_NAME": "a\tb"}, "control character", "one line"),

@@ -81,6 +81,44 @@ persistence:
   whenScaled: Retain
   whenDeleted: Retain
 
+# Gives each of the replicaCount brokers a replica, and runs three Sentinels. See docs/replication.md.
+# Broker N is the StatefulSet NAME-N, and each pod gets a Service with a cluster IP. drain and podManagementPolicy do not
+# apply. Helm needs permission to list volume claims, and refuses to switch this on or off or to lower replicaCount.
+# To remove the last broker N, run `flota drain --move` on its primary, delete its StatefulSet and its two claims, and then
+# lower replicaCount. To change the password, port or TLS, delete all pods of brokers and Sentinels together afterwards.
+replication:
+  enabled: false
+  # The two servers of a broker, and the three Sentinels, must run on nodes that differ in this label.
+  # topology.kubernetes.io/zone survives the loss of a zone. "" lets them share a node, which is only good for tests.
+  topologyKey: kubernetes.io/hostname
+  # RollingUpdate restarts one server of every broker at the same time, so replicated sends wait until one has
+  # synchronised. With OnDelete, you delete the servers' pods yourself, each when all others are ready.
+  updateStrategy: RollingUpdate
+  # Sentinels share the brokers' image, password, certificate, storage class, security contexts, nodeSelector and
+  # tolerations. A Sentinel's volume holds its configuration, which includes the password.
+  sentinel:
+    size: 1Gi
+    resources:
+      requests:
+        cpu: 50m
+      limits:
+        memory: 128Mi
+
+# A CronJob that saves a snapshot of every broker. See docs/backup.md.
+backup:
+  # The volume claim to write to, which turns backups on. It needs room for keep + 1 backups, and serves one fleet.
+  existingClaim: ""
+  schedule: "0 * * * *"
+  # The number of backups to keep. Older ones are deleted only after a backup has succeeded.
+  keep: 24
+  # The time limit of a Job, including its retries.
+  timeoutSeconds: 1800
+  resources:
+    requests:
+      cpu: 50m
+    limits:
+      memory: 256Mi
+
 # auth, signing and tls each generate a Secret unless existingSecret names one. `helm upgrade` keeps the generated
 # values. `helm template` and Argo CD cannot read them back, so set existingSecret if you deploy that way.
 # The generated Secrets are NAME-auth, NAME-signing and NAME-tls. They are immutable, so that such a change fails

@@ -1,4 +1,6 @@
+{{- include "flota.replicationChecks" . -}}
 {{- include "flota.checks" . -}}
+{{- if not (include "flota.replicated" .) -}}
 {{- $policy := include "flota.podManagementPolicy" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -40,3 +42,4 @@ spec:
           requests:
             storage: {{ .Values.persistence.size | quote }}
   {{- end }}
+{{- end }}

@@ -82,6 +82,10 @@ check_stored_format() {
       refuse "IMQ_PERSISTENCE is $persistence, so the server would ignore the append-only file in ${data_dir@Q}" \
         "set IMQ_PERSISTENCE=aof; to switch, run and stop the broker once with both, then delete appendonly* there"
       ;;
+    aof:yes)
+      [[ ! -s $data_dir/dump.rdb ]] || log "warning: ignoring ${data_dir@Q}/dump.rdb, because the server loads its \
+append-only file; restore a snapshot onto an empty volume"
+      ;;
     aof:no | both:no)
       [[ -s $data_dir/dump.rdb ]] || return 0
       convert_snapshot

@@ -6,16 +6,24 @@ readonly OTHER_SERVER_REMEDY="start the image that wrote this volume; to change 
 with empty volumes. See \"Base images\" in docs/broker-image.md"
 
 # A snapshot is a valid start of an append-only file. One that the server cannot read keeps its name, for the previous image.
+# The server writes it anew, because it would read trailing bytes, such as the marker of `redis-cli --rdb -`, as commands.
 convert_snapshot() {
-  local output
+  local output folder=$data_dir/.converting
   log "converting the snapshot dump.rdb to an append-only file"
-  if ! try_snapshot output "$data_dir/dump.rdb"; then
+  rm -rf "$folder"
+  mkdir "$folder"
+  if ! try_snapshot output "$data_dir/dump.rdb" "$folder"; then
+    rm -rf "$folder"
     printf %s "$output" >&2
+    [[ $output != *'DB loaded from disk'* ]] ||
+      refuse "the server did not convert ${data_dir@Q}/dump.rdb, which is unchanged" \
+        "see the server's log above; the volume needs room for a second copy"
     ! is_format_error "$output" || refuse "$(describe_format "$data_dir/dump.rdb")" "$OTHER_SERVER_REMEDY"
     refuse "the server did not load ${data_dir@Q}/dump.rdb, which is unchanged" \
       "see the server's log above; if the file is damaged, restore a backup"
   fi
-  mv "$data_dir/dump.rdb" "$data_dir/appendonly.aof"
+  mv "$folder/dump.rdb" "$data_dir/appendonly.aof"
+  rm -rf "$folder" "$data_dir/dump.rdb"
 }
 
 # Names the cause if the server has exited because of a snapshot's format. Append-only files start with a snapshot too.
@@ -36,23 +44,26 @@ explain_unknown_format() {
   done
 }
 
-# try_snapshot LOG FILE: loads the file in a server with the broker's settings, no port and a directory of its own.
+# try_snapshot LOG FILE [FOLDER]: loads the file in a server with the broker's settings, no port and a directory of its own,
+# and saves it as FOLDER/dump.rdb.
 try_snapshot() {
   local _folder _server _lines _line _log='' _status=1
   _folder=$(mktemp -d) || return 1
-  ln -s "$(readlink -f "$2")" "$_folder/dump.rdb"
+  ln -s "$(readlink -f "$2")" "${3:-$_folder}/dump.rdb"
   exec {_lines}< <(
-    exec "${DETACHED[@]}" "${server_command[@]}" --dir "$_folder" --dbfilename dump.rdb --appendonly no --port 0 \
-      --unixsocket socket --loglevel notice --logfile '' 2>&1 < <(printf '%s\n' "${server_config[@]}" | grep -v '^tls-port ')
+    exec "${DETACHED[@]}" "${server_command[@]}" --dir "${3:-$_folder}" --dbfilename dump.rdb --appendonly no --port 0 \
+      --save 86400 1 --unixsocket "$_folder/socket" --loglevel notice --logfile '' 2>&1 \
+      < <(printf '%s\n' "${server_config[@]}" | grep -v '^tls-port ')
   )
   _server=$!
   # The loop ends when the server has exited, and so has released the lock that it inherited.
   while IFS= read -r -u "$_lines" _line; do
     _log+=$_line$'\n'
-    if [[ $_line == *'DB loaded from disk'* || ${_line,,} == *'ready to accept connections'* ]]; then
-      _status=0
-      kill -s KILL "$_server" 2>/dev/null || true
-    fi
+    case ${_line,,} in
+      *'ready to accept connections'*) kill -s TERM "$_server" 2>/dev/null || true ;;
+      *'db saved on disk'*) _status=0 ;;
+      *'error trying to save the db'*) kill -s KILL "$_server" 2>/dev/null || true ;;
+    esac
   done
   exec {_lines}<&-
   rm -rf "$_folder"

@@ -25,11 +25,14 @@ supervise() {
 
 # Returns when the server listens. Until then, another server might answer the announcer on that port.
 start_server() {
-  local socket
+  local socket config
   socket=$(probe_socket)
   rm -f "$socket"
-  "${DETACHED[@]}" "${server_command[@]}" < <(printf '%s\n' "${server_config[@]}") {idle_pipe}>&- &
+  # As a redirection of the server's command, the writer would be a child of the server, which never reaps it.
+  exec {config}< <(printf '%s\n' "${server_config[@]}")
+  "${DETACHED[@]}" "${server_command[@]}" <&"$config" {config}<&- {idle_pipe}>&- &
   server_pid=$!
+  exec {config}<&-
   while [[ ! -S $socket ]] && is_running "$server_pid"; do pause; done
 }
 

@@ -31,7 +31,9 @@ class Defaults(BrokerTestCase):
 
     def test_mode_none_runs_only_the_server(self):
         broker = self.broker(IMQ_BROKER_MODE="none", FLOTA_DRAIN_ON_STOP=None)
-        self.assertEqual(list(children(broker.process.popen.pid)), ["redis-server"])
+        self.assertNotIn("flota", children(broker.process.popen.pid))
+        wait_for(lambda: list(children(broker.process.popen.pid)) == ["redis-server"], "a child was not reaped")
+        self.assertEqual(children(broker.child("redis-server")), {}, "the server does not reap a zombie")
         self.assertEqual(broker.stop(), 0, broker.log())
 
     def test_the_acl_lock_refuses_config_set_unless_it_is_off(self):
@@ -184,6 +186,32 @@ class Data(BrokerTestCase):
                 self.assertEqual((sorted(directory.iterdir()), snapshot.read_bytes()), (names, content))
         snapshot.write_bytes(good)
         self.assertEqual(redis(self.broker(**env).address, "GET", "kept"), "yes")
+
+    def test_a_streamed_snapshot_is_restored_only_onto_an_empty_volume(self):
+        source = self.start_redis("--repl-diskless-sync-delay", "0")
+        redis(source, "SET", "kept", "yes")
+        env = self.variables()
+        snapshot = Path(env["FLOTA_DATA_DIR"], "dump.rdb")
+        stream = ("sh", "-c", 'redis-cli -p "$0" --rdb - >"$1"', source[1], snapshot)
+        run(*stream, env={})
+        broker = self.broker(**env)
+        self.assertEqual(redis(broker.address, "GETSET", "kept", "newer"), "yes")
+        self.assertEqual((broker.stop(), snapshot.exists()), (0, False), broker.log())
+
+        run(*stream, env={})
+        broker = self.broker(**env)
+        self.assertEqual(redis(broker.address, "GET", "kept"), "newer")
+        self.assertRegex(broker.log(), "warning: ignoring .*dump.rdb")
+
+    def test_a_snapshot_stays_in_place_if_its_conversion_does_not_fit(self):
+        source, snapshot = self.start_redis("--repl-diskless-sync-delay", "0"), self.folder / "dump.rdb"
+        redis(source, "SET", "large", os.urandom(300_000).hex())
+        run("redis-cli", "-p", source[1], "--rdb", snapshot, env={})
+        script = 'mount -t tmpfs -o size=800k none "$2" && cp "$1" "$2" && "$0"; cmp "$1" "$2/dump.rdb" && ls -A "$2"'
+        env = self.variables()
+        result = run("unshare", "-rm", "sh", "-c", script, ENTRYPOINT, snapshot, env["FLOTA_DATA_DIR"], env=env)
+        self.assertIn("needs room for a second copy", result.stderr)
+        self.assertEqual(set(result.stdout.split()), {".lock", "dump.rdb"})
 
     def test_a_failed_start_names_the_format_of_another_server(self):
         for persistence, pattern in [("rdb", "dump.rdb"), ("aof", "appendonlydir/*.base.rdb")]:

@@ -9,6 +9,7 @@ mod entries;
 mod error;
 mod foreign;
 mod id;
+mod info;
 mod short;
 mod tape;
 mod view;
@@ -27,6 +28,8 @@ pub(crate) use self::foreign::Writer;
 #[cfg(feature = "std")]
 pub(crate) use self::foreign::unfold as unpack_fields;
 pub use self::id::StreamId;
+#[doc(hidden)]
+pub use self::info::Info;
 pub use self::short::Short;
 #[cfg(feature = "std")]
 pub(crate) use self::tape::parse_int;

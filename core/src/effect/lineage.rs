@@ -4,6 +4,8 @@ use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use crate::reply::Info;
+
 /// The replication ids of a server. Redis takes a new id whenever its data may start to differ from another server's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lineage {
@@ -22,8 +24,8 @@ pub(crate) struct Lineage {
 
 impl Lineage {
     pub(crate) fn parse(info: &str) -> Self {
-        let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        let number = |name| field(name).and_then(|value| value.parse::<u64>().ok());
+        let info = Info::new(info);
+        let (field, number) = (|name| info.field(name), |name| info.number(name));
         // `second_repl_offset` is -1 if there is no previous id.
         let fork = number("second_repl_offset");
         // Since Redis 7, a primary that starts from a snapshot names the snapshot's history too. It has received no
@@ -35,9 +37,9 @@ impl Lineage {
             previous: field("master_replid2").zip(fork).map(|(id, fork)| (id.into(), fork.saturating_sub(1))),
             was_replica,
             has_backlog: number("repl_backlog_active") == Some(1),
-            is_replica: field("role") == Some("slave"),
+            is_replica: info.is_replica(),
             offset: number("master_repl_offset").unwrap_or(0),
-            replicas: info.lines().filter_map(online_replica).collect(),
+            replicas: info.fields().filter_map(online_replica).collect(),
         }
     }
 
@@ -74,9 +76,9 @@ impl Lineage {
 }
 
 /// Parses a line such as `slave0:ip=10.0.0.6,port=6379,state=online,offset=14,lag=0`.
-fn online_replica(line: &str) -> Option<(Arc<str>, u64)> {
-    let (_, fields) = line.strip_prefix("slave")?.split_once(':')?;
-    let field = |name: &str| fields.split(',').find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
+fn online_replica((name, value): (&str, &str)) -> Option<(Arc<str>, u64)> {
+    name.strip_prefix("slave")?;
+    let field = |name| Info::part(value, name);
     let offset = field("offset").filter(|_| field("state") == Some("online"))?.parse().ok()?;
     Some((format!("{}:{}", field("ip")?, field("port")?).into(), offset))
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use flota_core::command::Command;
 use flota_core::output::UnreadyReason;
+use flota_core::reply::Info;
 use flota_tokio::{BrokerInfo, Client, Endpoint};
 use tokio::time::sleep;
 
@@ -44,7 +45,7 @@ pub(super) async fn watch_for_demotion(announcer: &Client) {
             continue;
         };
         match announcer.command(server, Command::Raw(["INFO".into(), "replication".into()].into())).await {
-            Ok(info) if info.view().as_str().is_some_and(|info| info.lines().any(|line| line == "role:slave")) => {
+            Ok(info) if Info::of(&info).is_some_and(Info::is_replica) => {
                 // The replica refuses this write with `READONLY`, which makes the client announce `down` and reconnect.
                 let write = Command::Raw(["DEL".into(), "streaming:mq:probe:role".into()].into());
                 let _ = announcer.command(server, write).await;

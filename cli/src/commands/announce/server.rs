@@ -9,7 +9,7 @@ use std::time::Duration;
 use flota_core::driver::{Drained, Error, KeySpace};
 use flota_core::key;
 use flota_core::op::OpError;
-use flota_core::reply::ErrorClass;
+use flota_core::reply::{ErrorClass, Info};
 use flota_tokio::{BrokerInfo, BrokerUrl, Client, Command, Endpoint, Options, RosterEntry};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
@@ -20,7 +20,7 @@ use super::role::Replica;
 use super::roster::{self, Entries};
 use crate::error::Failure;
 use crate::fleet::{any_ready, why_unready};
-use crate::output::wall_ms;
+use crate::output::{total, wall_ms};
 
 /// How long an administrative call waits for a connection.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -113,8 +113,7 @@ impl Server {
     pub(super) async fn keys(&self) -> Option<u32> {
         let server = self.own.fleet().first()?.id;
         let info = self.own.command(server, Command::Raw(["INFO".into(), "keyspace".into()].into())).await.ok()?;
-        let keys = |line: &str| line.split_once(":keys=")?.1.split(',').next()?.parse().ok();
-        Some(info.view().as_str()?.lines().filter_map(keys).fold(0, u32::saturating_add))
+        Some(total(Info::of(&info)?.databases().map(|(_, keys)| keys)).try_into().unwrap_or(u32::MAX))
     }
 
     pub(super) fn roster_entries(&self) -> watch::Receiver<Entries> {
@@ -153,7 +152,7 @@ async fn roster_entry(client: &Client, contents: &Drained, counted_ms: u64) -> O
     let server = client.fleet().first()?.clone();
     // `REPLICAOF` leaves this connection open, and the entry now belongs to the new primary.
     let role = client.command(server.id, Command::Raw(["INFO".into(), "replication".into()].into())).await;
-    if role.is_ok_and(|info| info.view().as_str().is_some_and(|info| info.contains("role:slave"))) {
+    if role.is_ok_and(|info| Info::of(&info).is_some_and(Info::is_replica)) {
         return None;
     }
     let store = client.command(server.id, Command::ReadStore).await.ok()?;

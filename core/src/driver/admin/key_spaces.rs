@@ -17,7 +17,7 @@ use crate::driver::client::Error;
 use crate::key;
 use crate::namespace::Namespace;
 use crate::options::Options;
-use crate::reply::Reply;
+use crate::reply::{Info, Reply};
 
 /// A database and namespace on one broker. Returned by [`Admin::key_spaces`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,8 +85,7 @@ impl Broker {
 
     /// Finds nothing if only one database has keys. That is the client's own, which needs no `SELECT`.
     async fn in_all_databases(&self) -> Result<BTreeSet<KeySpace>, Error> {
-        let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
-        let numbers = |reply: &Reply| Some(reply.view().as_str()?.lines().filter_map(number).collect());
+        let numbers = |reply: &Reply| Some(Info::of(reply)?.databases().map(|(number, _)| number).collect());
         let databases: Vec<u32> = self.read(words(["INFO", "keyspace"]), numbers).await?;
         let mut spaces = BTreeSet::new();
         if databases.len() > 1 {

@@ -16,7 +16,7 @@ use crate::effect::{Lineage, Replica, Route};
 use crate::id::{BrokerId, SubId};
 use crate::namespace::Names;
 use crate::output::{Unready, UnreadyReason};
-use crate::reply::Reply;
+use crate::reply::{Info, Reply};
 use crate::script::Script;
 use crate::time::Mono;
 use crate::timers::TimerSlot;
@@ -427,8 +427,7 @@ impl Expect {
 pub(crate) fn read_info(info: &str, facts: &mut Facts) {
     let mut limited = false;
     let mut policy = "";
-    for line in info.lines() {
-        let Some((name, value)) = line.split_once(':') else { continue };
+    for (name, value) in Info::new(info).fields() {
         match name {
             "run_id" => facts.run_id = value.into(),
             // Valkey reports the Redis version it is compatible with under this name.

@@ -20,7 +20,7 @@ use crate::driver::admin::{Admin, Broker, BrokerSnapshot, Snapshot, lua};
 use crate::driver::client::Client;
 use crate::driver::connect::ConnectError;
 use crate::options::Options;
-use crate::reply::Reply;
+use crate::reply::{Info, Reply};
 
 /// A replica reports its offset every second.
 const SILENT_S: u64 = 10;
@@ -50,8 +50,8 @@ pub(super) async fn check_primary(broker: &Broker, state: &BrokerSnapshot) -> Ve
         }
     }
     for (replica, line) in replicas(state) {
-        let silent_s = value(line, "lag").and_then(|lag| lag.parse::<u64>().ok()).filter(|lag| *lag >= SILENT_S);
-        if let Some(silent_s) = silent_s.filter(|_| value(line, "state") == Some("online")) {
+        let silent_s = Info::part(line, "lag").and_then(|lag| lag.parse::<u64>().ok()).filter(|lag| *lag >= SILENT_S);
+        if let Some(silent_s) = silent_s.filter(|_| Info::part(line, "state") == Some("online")) {
             let silent = duration(silent_s.saturating_mul(1_000));
             let message =
                 format!("the replica {replica} has confirmed nothing for {silent}, so a failover loses messages");
@@ -78,14 +78,10 @@ async fn refuses_writes(broker: &Broker, state: &BrokerSnapshot) -> bool {
 /// The connected replicas, each with its line of `INFO`.
 fn replicas(primary: &BrokerSnapshot) -> impl Iterator<Item = (Endpoint, &str)> {
     (0..).map_while(|n| field(primary, &format!("slave{n}"))).filter_map(|line| {
-        let (host, port) = (value(line, "ip")?, value(line, "port").filter(|port| *port != "0")?);
+        let (host, port) = (Info::part(line, "ip")?, Info::part(line, "port").filter(|port| *port != "0")?);
         let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         Some((address.parse().ok()?, line))
     })
-}
-
-fn value<'a>(line: &'a str, name: &str) -> Option<&'a str> {
-    line.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
 }
 
 /// Reads the replicas themselves, on connections of their own, because a client uses only primaries.

@@ -11,7 +11,7 @@ use crate::driver::admin::scope::unless_refused;
 use crate::driver::admin::{parse, words};
 use crate::driver::client::Error;
 use crate::name::fnv1a;
-use crate::reply::Reply;
+use crate::reply::{Info, Reply};
 
 /// The time after a promotion by which a client has found the new primary and left the old one.
 pub(in crate::driver::admin) const PROMOTION_NOTICE_MS: u64 = 2_500;
@@ -43,19 +43,21 @@ impl Replicas {
             let connected = unless_refused(broker.read(words(["WAIT", "1000", COUNT_MS]), parse::number).await)?;
             return Ok(Self { connected: connected.unwrap_or(0), joins: None, has_backlog: true, ids: [None; 2] });
         };
-        let number = |name| info_number(&info, name).unwrap_or(0);
-        let (connected, has_backlog) = (number("connected_slaves:"), number("repl_backlog_active:") == 1);
+        let info = Info::new(&info);
+        let number = |name| info.number(name).unwrap_or(0);
+        let (connected, has_backlog) = (number("connected_slaves"), number("repl_backlog_active") == 1);
         // `CONFIG RESETSTAT` clears these counters. But a server without a predecessor has a backlog only for a replica.
-        let syncs = number("sync_full:").saturating_add(number("sync_partial_ok:"));
-        let least = u64::from(info_number(&info, "master_replid2:") == Some(0));
+        let syncs = number("sync_full").saturating_add(number("sync_partial_ok"));
+        let least = u64::from(info.number("master_replid2") == Some(0));
         let mut joins = if has_backlog { syncs.max(least) } else { 0 };
         if joins > connected {
             // A backup with `redis-cli --rdb` counts as a replica, but uses `SYNC` instead of `PSYNC`.
             let stats = broker.info_text(Some("commandstats")).await?.unwrap_or_default();
-            joins = joins.saturating_sub(info_number(&stats, "cmdstat_sync:calls=").unwrap_or(0));
+            let backups = Info::new(&stats).field("cmdstat_sync").and_then(|it| Info::part(it, "calls")?.parse().ok());
+            joins = joins.saturating_sub(backups.unwrap_or(0));
         }
-        let id = |name| info.lines().find_map(|line| line.strip_prefix(name)).map(|id| fnv1a(id.as_bytes()));
-        Ok(Self { connected, joins: Some(joins), has_backlog, ids: ["master_replid:", "master_replid2:"].map(id) })
+        let id = |name| info.field(name).map(|id| fnv1a(id.as_bytes()));
+        Ok(Self { connected, joins: Some(joins), has_backlog, ids: ["master_replid", "master_replid2"].map(id) })
     }
 
     /// Whether a replica has left, and so may have been promoted.
@@ -111,9 +113,4 @@ impl Broker {
         let text = |reply: &Reply| reply.view().as_str().map(Into::into);
         unless_refused(self.read(words(["INFO"].into_iter().chain(section)), text).await)
     }
-}
-
-/// The number after `name` at the start of a line of `INFO`.
-pub(super) fn info_number(info: &str, name: &str) -> Option<u64> {
-    info.lines().find_map(|line| line.strip_prefix(name)?.split(',').next()?.parse().ok())
 }

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use super::replicas::{PROMOTION_NOTICE_MS, Replicas, info_number};
+use super::replicas::{PROMOTION_NOTICE_MS, Replicas};
 use super::{Broker, Drain};
 use crate::command::Command;
 use crate::config::{Endpoint, Placement};
@@ -22,7 +22,7 @@ use crate::effect::Replica;
 use crate::key;
 use crate::mutant::Mutant;
 use crate::name::{MessageId, fnv1a, weigh};
-use crate::reply::{ErrorClass, Reply};
+use crate::reply::{ErrorClass, Info, Reply};
 
 /// Messages that are copied once for each group may fill a target's memory up to this share.
 const CROWDED_PERCENT: u64 = 80;
@@ -260,7 +260,7 @@ impl Target {
     /// Whether the target should keep the rest of its memory for other topics.
     pub(super) async fn is_crowded(&self) -> Result<bool, Error> {
         let info = self.broker.info_text(Some("memory")).await?.unwrap_or_default();
-        let [used, most] = ["used_memory:", "maxmemory:"].map(|name| info_number(&info, name).unwrap_or(0));
+        let [used, most] = ["used_memory", "maxmemory"].map(|name| Info::new(&info).number(name).unwrap_or(0));
         Ok(most > 0 && used / CROWDED_PERCENT >= most / 100)
     }
 

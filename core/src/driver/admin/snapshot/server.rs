@@ -13,7 +13,7 @@ use crate::driver::client::{BrokerInfo, Error};
 use crate::id::{BrokerId, Id};
 use crate::key;
 use crate::output::UnreadyReason;
-use crate::reply::Reply;
+use crate::reply::{Info, Reply};
 
 /// A server refuses writes while the connections' buffers take it over `maxmemory`, and frees them right away. It is
 /// therefore full once less than this fraction of the limit is free.
@@ -50,13 +50,15 @@ impl BrokerSnapshot {
     /// Fills in the server figures and the state, and returns a reader for the broker's data.
     pub(in crate::driver::admin) async fn read_server(&mut self, broker: &Broker) -> Result<Reader, Error> {
         let reader = Reader::at(broker.clone(), self.read_clock(broker).await?);
-        self.info = reader.optional("INFO", words(["INFO"]), info_fields).await?.unwrap_or_default();
+        let figures = |reply: &Reply| {
+            let info = Info::of(reply)?;
+            let fields = info.fields().map(|(name, value)| (name.into(), value.into())).collect();
+            Some((fields, info.used_memory(), info.max_memory()))
+        };
+        (self.info, self.used_memory, self.max_memory) =
+            reader.optional("INFO", words(["INFO"]), figures).await?.unwrap_or_default();
         let text = |reply: &Reply| Some(reply.view().as_str().map(String::from));
         self.store_id = reader.optional("GET", words(["GET", key::STORE]), text).await?.flatten();
-        let number = |name: &str| self.info.get(name).and_then(|value| value.parse::<u64>().ok());
-        let used =
-            number("used_memory").map(|used| used.saturating_sub(number("mem_not_counted_for_evict").unwrap_or(0)));
-        (self.used_memory, self.max_memory) = (used, number("maxmemory").filter(|max| *max > 0));
         let is_full = match (self.used_memory, self.max_memory) {
             (Some(used), Some(max)) => used >= max - max / FULL_WITHIN,
             _ => broker.info.unready.as_ref().is_some_and(|why| why.reason == UnreadyReason::Oom),
@@ -95,11 +97,4 @@ impl BrokerSnapshot {
         }
         Ok(broker_ms)
     }
-}
-
-fn info_fields(reply: &Reply) -> Option<BTreeMap<String, String>> {
-    let text = String::from_utf8_lossy(reply.view().as_bytes()?);
-    // The verbatim string of RESP3 starts with `txt:# Server`.
-    let fields = text.lines().filter(|line| !line.contains("# ")).filter_map(|line| line.split_once(':'));
-    Some(fields.map(|(name, value)| (name.into(), value.into())).collect())
 }

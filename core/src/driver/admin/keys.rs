@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use super::{Broker, parse, words};
 use crate::driver::client::Error;
@@ -57,16 +58,40 @@ impl Broker {
 
     /// The matching keys of a type, and the number of `SCAN` calls needed to find them.
     pub(super) async fn scan(&self, pattern: &str, kind: &str) -> Result<(BTreeSet<String>, u64), Error> {
-        let (mut found, mut cursor, mut calls) = (BTreeSet::new(), String::from("0"), 0);
-        loop {
-            calls += 1;
-            let scan = ["SCAN", &cursor, "MATCH", pattern, "COUNT", "1000", "TYPE", kind];
-            let (next, keys) = self.read(words(scan), parse::scan).await?;
+        let (mut found, mut scan, mut calls) = (BTreeSet::new(), Scan::new(pattern, Some(kind)), 0);
+        while let Some(keys) = scan.next(self).await? {
             found.extend(keys);
-            if next == "0" {
-                return Ok((found, calls));
-            }
-            cursor = next;
+            calls += 1;
         }
+        Ok((found, calls))
+    }
+}
+
+/// One walk over the keys of a broker. It finds every key that exists from its start to its end, possibly more than once.
+#[derive(Clone, Debug)]
+pub(super) struct Scan<'a> {
+    pattern: &'a str,
+    kind: Option<&'a str>,
+    /// `None` after the last page.
+    cursor: Option<String>,
+}
+
+impl<'a> Scan<'a> {
+    pub(super) fn new(pattern: &'a str, kind: Option<&'a str>) -> Self {
+        Self { pattern, kind, cursor: Some("0".into()) }
+    }
+
+    /// The matches among the next 1,000 keys, or `None` at the end.
+    pub(super) async fn next(&mut self, broker: &Broker) -> Result<Option<Vec<String>>, Error> {
+        let Some(cursor) = &self.cursor else { return Ok(None) };
+        let kind = self.kind.into_iter().flat_map(|kind| ["TYPE", kind]);
+        let scan = words(["SCAN", cursor, "MATCH", self.pattern, "COUNT", "1000"].into_iter().chain(kind));
+        let (next, keys) = broker.read(scan, parse::scan).await?;
+        self.cursor = Some(next).filter(|next| next != "0");
+        Ok(Some(keys))
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.cursor.is_none()
     }
 }

@@ -6,9 +6,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+#[cfg(feature = "lists")]
+use super::keys::Scan;
 use super::namespaces::Namespaces;
 use super::pipeline::try_all;
-#[cfg(feature = "lists")]
 use super::{Access, Admin};
 use super::{Broker, parse, words};
 use crate::driver::client::Error;
@@ -87,15 +88,14 @@ impl Broker {
     /// Counts the queue's lease keys. If the keyspace is too large for that, adds up the counts that Flota's consumers
     /// sent with their last heartbeats.
     async fn in_flight(&self, prefix: &str, list: &ListSpec) -> Result<u64, Error> {
-        let (pattern, mut cursor, mut leases) = (list.lease_pattern(), String::from("0"), BTreeSet::new());
+        let pattern = list.lease_pattern();
+        let (mut scan, mut leases) = (Scan::new(&pattern, Some("list")), BTreeSet::new());
         for _ in 0..PAGES_PER_TURN {
-            let scan = ["SCAN", &cursor, "MATCH", &pattern, "COUNT", "1000", "TYPE", "list"];
-            let (next, keys) = self.read(words(scan), parse::scan).await?;
+            let keys = scan.next(self).await?.unwrap_or_default();
             leases.extend(keys.into_iter().filter(|key| parse_list(key, prefix) == Some((list.name(), Holds::InHand))));
-            if next == "0" {
+            if scan.is_done() {
                 return Ok(leases.len() as u64);
             }
-            cursor = next;
         }
         self.admin.coverage.lock().add_estimated(list.name());
         let held = |(_, entry): (&str, &str)| entry.split(' ').nth(1)?.parse().ok();

@@ -3,7 +3,8 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Access, Admin, Broker, check, parse, words};
+use super::keys::Scan;
+use super::{Access, Admin, Broker, check};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key;
@@ -37,16 +38,11 @@ impl Broker {
     /// Deletes the keys that match `pattern` and `is_its`, one `SCAN` page at a time. Keys created during the scan may
     /// be missed.
     pub(super) async fn delete_keys(&self, pattern: &str, is_its: impl Fn(&str) -> bool) -> Result<u64, Error> {
-        let (mut deleted, mut cursor) = (0u64, String::from("0"));
-        loop {
-            let scan = ["SCAN", &cursor, "MATCH", pattern, "COUNT", "1000"];
-            let (next, keys) = self.read(words(scan), parse::scan).await?;
+        let (mut deleted, mut scan) = (0u64, Scan::new(pattern, None));
+        while let Some(keys) = scan.next(self).await? {
             let its = keys.iter().map(String::as_str).filter(|name| is_its(name));
             deleted = deleted.saturating_add(self.unlink(its).await?);
-            if next == "0" {
-                return Ok(deleted);
-            }
-            cursor = next;
         }
+        Ok(deleted)
     }
 }

@@ -4,33 +4,27 @@
 //! not copied: they name the store of a message, which changes with the move.
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::Broker;
 use super::targets::Targets;
-use crate::driver::admin::{lua, parse, word, words};
+use crate::driver::admin::keys::Scan;
+use crate::driver::admin::{lua, parse, word};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::name::MessageId;
 use crate::reply::Reply;
 
 pub(super) async fn copy_records(source: &Broker, targets: &Targets) -> Result<(), Error> {
-    let mut cursor = String::from("0");
-    // The cursor visits every key once.
-    loop {
-        let scan = words(["SCAN", &cursor, "MATCH", key::HANDLED, "COUNT", "1000", "TYPE", "string"]);
-        let keys;
-        (cursor, keys) = source.read(scan, parse::scan).await?;
+    let mut scan = Scan::new(key::HANDLED, Some("string"));
+    while let Some(keys) = scan.next(source).await? {
         if !keys.is_empty() {
             copy_page(source, targets, keys.into_iter().map(Key::from).collect()).await?;
         }
-        if cursor == "0" {
-            return Ok(());
-        }
     }
+    Ok(())
 }
 
 async fn copy_page(source: &Broker, targets: &Targets, keys: Vec<Key>) -> Result<(), Error> {

@@ -3,7 +3,6 @@
 //! A consumer looks for a mark on the broker of its message, so every target gets the marks before it gets messages. Lookups
 //! read every broker, so one target is enough for a record.
 
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::slice::from_ref;
 
@@ -11,7 +10,8 @@ use bytes::Bytes;
 
 use super::Broker;
 use super::targets::Targets;
-use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word, words};
+use crate::driver::admin::keys::Scan;
+use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word};
 use crate::driver::client::Error;
 use crate::driver::controls::EXPIRING;
 use crate::key::{self, Key};
@@ -44,12 +44,8 @@ pub(super) async fn copy_marks(source: &Broker, targets: &Targets, sets: &[Key])
 }
 
 pub(super) async fn copy_records(source: &Broker, targets: &Targets) -> Result<(), Error> {
-    let (mut cursor, mut turns) = (String::from("0"), targets.iter().cycle());
-    // The cursor visits every key once.
-    loop {
-        let keys;
-        let scan = words(["SCAN", &cursor, "MATCH", key::JOBS, "COUNT", "1000", "TYPE", "hash"]);
-        (cursor, keys) = source.read(scan, parse::scan).await?;
+    let (mut scan, mut turns) = (Scan::new(key::JOBS, Some("hash")), targets.iter().cycle());
+    while let Some(keys) = scan.next(source).await? {
         let mut keys: Vec<Key> = keys.into_iter().map(Key::from).collect();
         while let Some(target) = turns.next().filter(|_| !keys.is_empty()) {
             let get = lua(include_str!("../scripts/records_get.lua"), &keys, [word(PAGE_BYTES)]);
@@ -61,10 +57,8 @@ pub(super) async fn copy_records(source: &Broker, targets: &Targets) -> Result<(
             }
             target.broker.read(lua(PUT, &names, args), parse::any).await?;
         }
-        if cursor == "0" {
-            return Ok(());
-        }
     }
+    Ok(())
 }
 
 fn hashes(reply: &Reply) -> Option<Vec<Vec<Bytes>>> {

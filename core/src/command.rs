@@ -228,9 +228,15 @@ impl Command {
     }
 
     /// `EVAL` of a script that is not a [`Script`]. The text is sent each time, so it must be short or rare.
-    pub(crate) fn script(text: &str, keys: &[Key], args: &[&str]) -> Self {
-        let count = alloc::format!("{}", keys.len());
-        Self::words(["EVAL", text, &count].into_iter().chain(keys.iter().map(Key::as_str)).chain(args.iter().copied()))
+    pub(crate) fn script(text: &'static str, keys: &[Key], args: &[&str]) -> Self {
+        Self::binary_script(text, keys, args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())))
+    }
+
+    /// Like [`script`](Self::script), for arguments that need not be text.
+    pub(crate) fn binary_script(text: &'static str, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> Self {
+        let head = ["EVAL".into(), text.into(), alloc::format!("{}", keys.len()).into()];
+        let keys = keys.iter().map(|key| Bytes::copy_from_slice(key.as_str().as_bytes()));
+        Self::Raw(head.into_iter().chain(keys).chain(args).collect())
     }
 
     /// Passes the command name and its arguments to `sink`.

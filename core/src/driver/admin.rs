@@ -206,8 +206,7 @@ impl Broker {
 
 /// `EVAL` of a script that only admin calls use. They are short and not on a hot path, so the text is sent each time.
 fn lua(text: &'static str, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> Command {
-    let head = [word("EVAL"), Bytes::from_static(text.as_bytes()), word(keys.len())];
-    Command::Raw(head.into_iter().chain(keys.iter().map(|key| word(key.as_str()))).chain(args).collect())
+    Command::binary_script(text, keys, args)
 }
 
 /// A command on one key, with binary arguments.
@@ -216,5 +215,5 @@ fn on(command: &str, key: &Key, args: impl IntoIterator<Item = Bytes>) -> Comman
 }
 
 fn words<'a>(words: impl IntoIterator<Item = &'a str>) -> Command {
-    Command::Raw(words.into_iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
+    Command::words(words)
 }

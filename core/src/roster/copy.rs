@@ -128,8 +128,8 @@ impl RosterCopy {
         let mut changes: Vec<[Bytes; 3]> = news.map(|it| [it.field().into(), old(it), it.value().into()]).collect();
         changes.extend(obsolete.map(|it| [it.field().into(), old(it), Bytes::new()]));
         changes.extend((is_listed && !self.is_listed).then(|| [LISTED, "", "1"].map(Bytes::from)));
-        let head = ["EVAL".into(), SCRIPT.into(), "0".into(), String::from(key).into()];
-        (!changes.is_empty()).then(|| Command::Raw(head.into_iter().chain(changes.into_iter().flatten()).collect()))
+        let args = [String::from(key).into()].into_iter();
+        (!changes.is_empty()).then(|| Command::binary_script(SCRIPT, &[], args.chain(changes.into_iter().flatten())))
     }
 
     fn add(&mut self, field: &str, value: &str) -> Option<()> {

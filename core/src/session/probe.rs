@@ -18,7 +18,7 @@ impl Probe {
     }
 
     pub(crate) fn write(&self) -> Command {
-        Command::words(["EVAL", WRITE, "1", &self.0])
+        Command::script(WRITE, &[self.0.as_str().into()], &[])
     }
 
     /// The reply is 1 on the server that ran [`write`](Self::write) and 0 on any other.

@@ -147,7 +147,7 @@ impl Consumer {
         let held = if self.spec.safe { reader.held } else { 0 }.to_string();
         let (registry, id, finished) =
             (self.spec.list.registry(), self.leases.consumer_id(), if has_finished { "1" } else { "0" });
-        self.command(at, raw(&["EVAL", HEARTBEAT, "1", registry.as_str(), &id, &held, event, finished]), tag, cx);
+        self.command(at, Command::script(HEARTBEAT, &[registry], &[&id, &held, event, finished]), tag, cx);
     }
 
     pub(super) fn on_heartbeat(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
@@ -241,7 +241,7 @@ impl Consumer {
                 if let Some(broker) = reader.broker.filter(|_| from != 0 || cursor != 0) {
                     recovery.found_leases |= others_hold;
                     let (registry, cursor) = (self.spec.list.registry(), cursor.to_string());
-                    let command = raw(&["EVAL", SAVE_CURSOR, "1", registry.as_str(), &cursor]);
+                    let command = Command::script(SAVE_CURSOR, &[registry], &[&cursor]);
                     cx.effect(Effect::Command { broker, command, route: Route::Discard });
                 }
             }

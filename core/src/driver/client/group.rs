@@ -11,7 +11,7 @@ use core::time::Duration;
 use futures_core::Stream;
 
 use super::job::{Job, Origin};
-use super::run::capacity::{Bounds, Capacity, Jobs};
+use super::run::capacity::{Bounds, Handlers, Jobs};
 use super::run::rate::{InvalidRate, Rate};
 use super::topic::Topic;
 use super::{Error, Stopped};
@@ -82,18 +82,16 @@ pub struct Group {
     topic: Topic,
     name: Arc<str>,
     start: Start,
-    capacity: Capacity,
+    handlers: Handlers,
     claim_after: Option<Duration>,
     claim_period: Option<Duration>,
     max_deliveries: Option<u32>,
-    handler_timeout: Option<Duration>,
     retry: Option<(Duration, Duration)>,
     dedupe: Option<Duration>,
     mode: Mode,
     order: Order,
     on_retry: Retry,
     per_key: Option<u32>,
-    grace: Duration,
     controls: Settings,
 }
 
@@ -103,18 +101,16 @@ impl Group {
             topic,
             name: name.into(),
             start: Start::default(),
-            capacity: Capacity::default(),
+            handlers: Handlers::default(),
             claim_after: None,
             claim_period: None,
             max_deliveries: None,
-            handler_timeout: None,
             retry: None,
             dedupe: None,
             mode: Mode::default(),
             order: Order::default(),
             on_retry: Retry::default(),
             per_key: None,
-            grace: Duration::from_secs(10),
             controls: Settings::default(),
         }
     }
@@ -157,7 +153,7 @@ impl Group {
     /// Programs that drive the engine themselves get the same behaviour from
     /// [`Engine::set_prefetch`](crate::Engine::set_prefetch).
     pub fn in_flight(mut self, messages: u32) -> Self {
-        self.capacity.in_flight = Some(messages);
+        self.handlers.in_flight = Some(messages);
         self
     }
 
@@ -166,7 +162,7 @@ impl Group {
     /// Handlers that you requested explicitly, with `concurrency` or a runner's `in_flight`, get their messages
     /// regardless.
     pub fn prefetch_bytes(mut self, bytes: u64) -> Self {
-        self.capacity.bytes = Some(bytes);
+        self.handlers.bytes = Some(bytes);
         self
     }
 
@@ -177,7 +173,7 @@ impl Group {
     /// 1, and it grows when the loop asks for more. When the loop asks for a job, a [`limit`](Self::limit) grants up to this
     /// many together.
     pub fn concurrency(mut self, handlers: u32) -> Self {
-        self.capacity.concurrency = Some(handlers);
+        self.handlers.concurrency = Some(handlers);
         self
     }
 
@@ -213,7 +209,7 @@ impl Group {
     ///
     /// If the rate is not finite or is below 0.000001, which includes zero and negative rates.
     pub fn rate(mut self, per_second: impl Into<f64>) -> Result<Self, InvalidRate> {
-        self.capacity.rate = Some(Rate::new(per_second.into())?);
+        self.handlers.rate = Some(Rate::new(per_second.into())?);
         Ok(self)
     }
 
@@ -262,7 +258,7 @@ impl Group {
     ///
     /// Jobs from [`subscribe`](Self::subscribe) have no timeout, because your loop owns them.
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
-        self.handler_timeout = Some(timeout);
+        self.handlers.timeout = Some(timeout);
         self
     }
 
@@ -342,7 +338,7 @@ impl Group {
 
     /// Sets how long running handlers may continue after [`Stopper::stop`](super::run::Stopper::stop). Default: 10 s.
     pub fn grace(mut self, grace: Duration) -> Self {
-        self.grace = grace;
+        self.handlers.grace = Some(grace);
         self
     }
 
@@ -370,7 +366,7 @@ impl Group {
     ///
     /// If the topic or group name is invalid, the client has too many subscriptions, or the client is closed.
     pub async fn subscribe(&self) -> Result<Subscription, Error> {
-        let bounds = self.pooled_capacity().for_stream();
+        let bounds = self.pooled_handlers().for_stream();
         let source = self.sub(bounds.in_flight)?.into();
         Ok(Subscription { jobs: Jobs::open(self.topic.client(), source, bounds, self.origin()).await? })
     }
@@ -384,7 +380,7 @@ impl Group {
         sub.lease_ttl = self.claim_after;
         sub.claim_period = self.claim_period.unwrap_or(sub.claim_period);
         sub.max_deliveries = self.max_deliveries.unwrap_or(sub.max_deliveries);
-        sub.handler_timeout = self.handler_timeout.unwrap_or(sub.handler_timeout);
+        sub.handler_timeout = self.handlers.timeout.unwrap_or(sub.handler_timeout);
         sub.dedupe = self.dedupe;
         (sub.mode, sub.order, sub.retry, sub.per_key) = (self.mode, self.order, self.on_retry, self.per_key);
         (sub.retry_base, sub.retry_cap) = self.retry.unwrap_or((sub.retry_base, sub.retry_cap));
@@ -392,31 +388,25 @@ impl Group {
     }
 
     pub(super) fn run_plan(&self) -> Plan {
-        self.plan(self.pooled_capacity().for_run())
+        self.plan(self.pooled_handlers().for_run())
     }
 
     pub(super) fn blocking_plan(&self) -> Plan {
-        self.plan(self.pooled_capacity().for_threads(self.topic.client()))
+        self.plan(self.pooled_handlers().for_threads(self.topic.client()))
     }
 
     /// The size of a full batch, given the application's maximum.
     pub(super) fn batch_size(&self, max: usize) -> usize {
         let max = max.max(1);
-        self.capacity.rate.map_or(max, |rate| rate.batch_size(u32::try_from(max).unwrap_or(u32::MAX)) as usize)
+        self.handlers.rate.map_or(max, |rate| rate.batch_size(u32::try_from(max).unwrap_or(u32::MAX)) as usize)
     }
 
     pub(super) fn batch_plan(&self, max: usize) -> Plan {
-        self.plan(self.capacity.for_batches(u32::try_from(max).unwrap_or(u32::MAX)))
+        self.plan(self.handlers.for_batches(u32::try_from(max).unwrap_or(u32::MAX)))
     }
 
     fn plan(&self, bounds: Bounds) -> Plan {
-        Plan {
-            client: self.topic.client().clone(),
-            source: self.sub(bounds.in_flight).map(Source::Topic),
-            bounds,
-            grace: self.grace,
-            origin: self.origin(),
-        }
+        self.handlers.plan(self.topic.client(), self.sub(bounds.in_flight).map(Source::Topic), bounds, self.origin())
     }
 
     fn origin(&self) -> Arc<Origin> {

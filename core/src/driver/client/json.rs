@@ -15,7 +15,7 @@ use super::Error;
 use super::broadcast::{Broadcast, Published};
 use super::group::Group;
 use super::job::Job;
-use super::run::capacity::Capacity;
+use super::run::capacity::Handlers;
 use super::run::{Each, Run, Spawned};
 use super::service::{Request, Service};
 use super::topic::Topic;
@@ -244,7 +244,7 @@ impl Service {
         F: Future<Output = Result<R, E>>,
     {
         Run::new(
-            self.plan(Capacity::for_run),
+            self.plan(Handlers::for_run),
             Each(move |job: Job| {
                 let request = Request::new(job);
                 AnsweringJson(request.json().map(|value| Box::pin(handler(value, request))))

@@ -18,7 +18,7 @@ use serde::Serialize;
 pub use self::mail::Mail;
 use super::group::Plan;
 use super::job::{Job, Origin};
-use super::run::capacity::{Bounds, Capacity, Jobs};
+use super::run::capacity::{Bounds, Handlers, Jobs};
 use super::run::spawned::on_threads;
 use super::run::{Each, Run, Spawned};
 use super::sends::Sends;
@@ -112,10 +112,8 @@ pub struct List {
     safe: bool,
     policy: Policy,
     wait: Option<Duration>,
-    capacity: Capacity,
-    handler_timeout: Option<Duration>,
+    handlers: Handlers,
     retry_after: Option<Duration>,
-    grace: Duration,
 }
 
 impl Client {
@@ -131,10 +129,8 @@ impl Client {
             safe: true,
             policy: Policy::default(),
             wait: None,
-            capacity: Capacity::default(),
-            handler_timeout: None,
+            handlers: Handlers::default(),
             retry_after: None,
-            grace: Duration::from_secs(10),
         }
     }
 }
@@ -192,7 +188,7 @@ impl List {
     /// Sets the maximum number of messages that are fetched but not yet settled. By default the limit adapts to
     /// `concurrency`, like [`Group::in_flight`](crate::driver::Group::in_flight).
     pub fn in_flight(mut self, messages: u32) -> Self {
-        self.capacity.in_flight = Some(messages);
+        self.handlers.in_flight = Some(messages);
         self
     }
 
@@ -201,20 +197,20 @@ impl List {
     /// Handlers that you requested explicitly, with `concurrency` or a runner's `in_flight`, get their messages
     /// regardless.
     pub fn prefetch_bytes(mut self, bytes: u64) -> Self {
-        self.capacity.bytes = Some(bytes);
+        self.handlers.bytes = Some(bytes);
         self
     }
 
     /// Sets how many handlers run at once. The defaults are those of
     /// [`Group::concurrency`](crate::driver::Group::concurrency).
     pub fn concurrency(mut self, handlers: u32) -> Self {
-        self.capacity.concurrency = Some(handlers);
+        self.handlers.concurrency = Some(handlers);
         self
     }
 
     /// Sets how long a handler may run before it is cancelled and its message is retried. Default: 25 s.
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
-        self.handler_timeout = Some(timeout);
+        self.handlers.timeout = Some(timeout);
         self
     }
 
@@ -227,7 +223,7 @@ impl List {
     /// Sets how long running handlers may continue after [`Stopper::stop`](crate::driver::Stopper::stop). Default: 10
     /// s.
     pub fn grace(mut self, grace: Duration) -> Self {
-        self.grace = grace;
+        self.handlers.grace = Some(grace);
         self
     }
 
@@ -290,7 +286,7 @@ impl List {
     ///
     /// If the queue name is invalid, the client has too many subscriptions, or the client is closed.
     pub async fn subscribe(&self) -> Result<Mails, Error> {
-        let bounds = self.capacity.for_stream();
+        let bounds = self.handlers.for_stream();
         let source = self.sub(bounds.in_flight)?.into();
         Ok(Mails { jobs: Jobs::open(&self.client, source, bounds, self.origin()).await? })
     }
@@ -304,7 +300,7 @@ impl List {
         H: FnMut(Mail) -> F,
         F: Future<Output: IntoVerdict>,
     {
-        Run::new(self.plan(self.capacity.for_run()), Each(move |job: Job| handler(Mail::new(job))))
+        Run::new(self.plan(self.handlers.for_run()), Each(move |job: Job| handler(Mail::new(job))))
     }
 
     /// Like [`run`](Self::run), for a plain function that computes or blocks; see
@@ -314,19 +310,13 @@ impl List {
         H: Fn(Mail) -> R + Send + Sync + 'static,
         R: IntoVerdict,
     {
-        on_threads(self.plan(self.capacity.for_threads(&self.client)), move |job| {
+        on_threads(self.plan(self.handlers.for_threads(&self.client)), move |job| {
             handler(Mail::new(job)).into_verdict()
         })
     }
 
     fn plan(&self, bounds: Bounds) -> Plan {
-        Plan {
-            client: self.client.clone(),
-            source: self.sub(bounds.in_flight).map(Source::List),
-            bounds,
-            grace: self.grace,
-            origin: self.origin(),
-        }
+        self.handlers.plan(&self.client, self.sub(bounds.in_flight).map(Source::List), bounds, self.origin())
     }
 
     /// Returns the number of queued messages on all ready brokers. In-flight and delayed messages are not counted.
@@ -368,7 +358,7 @@ impl List {
         let mut sub = ListSub::new(self.spec()?, &self.owner.clone().unwrap_or_else(|| owner().into()));
         sub.in_flight = in_flight;
         sub.safe = self.safe;
-        sub.handler_timeout = self.handler_timeout.unwrap_or(sub.handler_timeout);
+        sub.handler_timeout = self.handlers.timeout.unwrap_or(sub.handler_timeout);
         sub.retry_after = self.retry_after.unwrap_or(sub.retry_after);
         Ok(sub)
     }

@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use super::group::Plan;
 use super::job::{Job, Origin, Receipt};
-use super::run::capacity::{Bounds, Capacity};
+use super::run::capacity::{Bounds, Handlers};
 use super::run::spawned::on_threads;
 use super::run::{Each, Run, Spawned};
 use super::verdict::failed;
@@ -53,9 +53,7 @@ pub struct Service {
     timeout: Duration,
     own_channels: bool,
     accepts_binary: bool,
-    capacity: Capacity,
-    handler_timeout: Duration,
-    grace: Duration,
+    handlers: Handlers,
 }
 
 impl Client {
@@ -68,9 +66,7 @@ impl Client {
             timeout: Duration::from_secs(10),
             own_channels: false,
             accepts_binary: false,
-            capacity: Capacity::default(),
-            handler_timeout: Duration::from_secs(25),
-            grace: Duration::from_secs(10),
+            handlers: Handlers::default(),
         }
     }
 
@@ -113,26 +109,26 @@ impl Service {
     /// Sets the maximum number of requests that are fetched but not yet answered; they are also limited to about 16
     /// MiB. By default the limit adapts to `concurrency`, like [`Group::in_flight`](crate::driver::Group::in_flight).
     pub fn in_flight(mut self, requests: u32) -> Self {
-        self.capacity.in_flight = Some(requests);
+        self.handlers.in_flight = Some(requests);
         self
     }
 
     /// Sets how many handlers run at once, at least 1. Default: `in_flight` if set, otherwise 256.
     pub fn concurrency(mut self, handlers: u32) -> Self {
-        self.capacity.concurrency = Some(handlers);
+        self.handlers.concurrency = Some(handlers);
         self
     }
 
     /// Sets how long a handler may run before it is cancelled and the caller receives an error. Default: 25 s.
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
-        self.handler_timeout = timeout;
+        self.handlers.timeout = Some(timeout);
         self
     }
 
     /// Sets how long running handlers may continue after [`Stopper::stop`](crate::driver::Stopper::stop). Default: 10
     /// s.
     pub fn grace(mut self, grace: Duration) -> Self {
-        self.grace = grace;
+        self.handlers.grace = Some(grace);
         self
     }
 
@@ -222,7 +218,7 @@ impl Service {
     {
         let accepts_binary = self.accepts_binary;
         let start = move |job: Job| Answering(Request::admit(job, accepts_binary).map(&mut handler).map(Box::pin));
-        Run::new(self.plan(Capacity::for_run), Each(start))
+        Run::new(self.plan(Handlers::for_run), Each(start))
     }
 
     /// Like [`serve`](Self::serve), for a plain function that computes or blocks; see
@@ -233,21 +229,17 @@ impl Service {
         R: IntoAnswer,
     {
         let accepts_binary = self.accepts_binary;
-        on_threads(self.plan(|capacity| capacity.for_threads(&self.client)), move |job| {
+        on_threads(self.plan(|handlers| handlers.for_threads(&self.client)), move |job| {
             Request::admit(job, accepts_binary).map_or_else(not_text, |request| handler(request).into_answer())
         })
     }
 
-    pub(super) fn plan(&self, bounds: impl FnOnce(Capacity) -> Bounds) -> Plan {
-        let bounds = bounds(self.capacity);
-        let serve = |service| Serve { service, in_flight: bounds.in_flight, handler_timeout: self.handler_timeout };
-        Plan {
-            client: self.client.clone(),
-            source: self.spec.clone().map(serve).map(Source::Service).map_err(Error::ServiceName),
-            bounds,
-            grace: self.grace,
-            origin: Origin::new(self.client.inbox(), &self.name, "".into()),
-        }
+    pub(super) fn plan(&self, bounds: impl FnOnce(Handlers) -> Bounds) -> Plan {
+        let bounds = bounds(self.handlers);
+        let handler_timeout = self.handlers.timeout.unwrap_or(Duration::from_secs(25));
+        let serve = |service| Serve { service, in_flight: bounds.in_flight, handler_timeout };
+        let source = self.spec.clone().map(serve).map(Source::Service).map_err(Error::ServiceName);
+        self.handlers.plan(&self.client, source, bounds, Origin::new(self.client.inbox(), &self.name, "".into()))
     }
 }
 

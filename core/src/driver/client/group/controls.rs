@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::{Capacity, Group, Topic};
+use super::{Group, Handlers, Topic};
 use crate::driver::controls::{InvalidSetting, Limit, Per, Pool};
 
 impl Group {
@@ -94,8 +94,8 @@ impl Group {
         self
     }
 
-    pub(super) fn pooled_capacity(&self) -> Capacity {
-        Capacity { concurrency: self.capacity.concurrency.or(self.controls.pool().map(Pool::size)), ..self.capacity }
+    pub(super) fn pooled_handlers(&self) -> Handlers {
+        Handlers { concurrency: self.handlers.concurrency.or(self.controls.pool().map(Pool::size)), ..self.handlers }
     }
 
     pub(in crate::driver) fn names(&self) -> (&Topic, &str) {

@@ -2,8 +2,10 @@
 
 use core::slice;
 use core::task::{Context, Poll, ready};
+use core::time::Duration;
 
 use super::rate::{Pace, Pacer, Rate, update_prefetch};
+use crate::driver::client::group::Plan;
 use crate::driver::client::job::{Job, Origin};
 use crate::driver::client::{Client, Error, Feed};
 use crate::driver::message::{Message, Source};
@@ -14,14 +16,17 @@ use crate::sync::Arc;
 const RUN_IN_FLIGHT: u32 = 256;
 /// Enough for a loop that handles one message at a time.
 const STREAM_IN_FLIGHT: u32 = 64;
+const GRACE: Duration = Duration::from_secs(10);
 
-/// The application's settings.
+/// The application's settings for the handlers of a group, a list queue or a service.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::driver) struct Capacity {
+pub(in crate::driver) struct Handlers {
     pub(in crate::driver) in_flight: Option<u32>,
     pub(in crate::driver) concurrency: Option<u32>,
     pub(in crate::driver) bytes: Option<u64>,
     pub(in crate::driver) rate: Option<Rate>,
+    pub(in crate::driver) timeout: Option<Duration>,
+    pub(in crate::driver) grace: Option<Duration>,
 }
 
 /// The settings with defaults filled in.
@@ -33,7 +38,17 @@ pub(in crate::driver) struct Bounds {
     pub(in crate::driver) pace: Option<Pace>,
 }
 
-impl Capacity {
+impl Handlers {
+    pub(in crate::driver) fn plan(
+        self,
+        client: &Client,
+        source: Result<Source, Error>,
+        bounds: Bounds,
+        origin: Arc<Origin>,
+    ) -> Plan {
+        Plan { client: client.clone(), source, bounds, grace: self.grace.unwrap_or(GRACE), origin }
+    }
+
     /// Bounds for one handler per message.
     pub(in crate::driver) fn for_run(self) -> Bounds {
         match self.concurrency.or(self.in_flight) {

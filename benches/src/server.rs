@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 
-use flota_test_certs::Authority;
+use flota_test_support::certs::Authority;
 
 use crate::Outcome;
 

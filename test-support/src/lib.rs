@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a fixture that cannot be set up fails the test")]
 
 mod announce;
+#[cfg(feature = "certs")]
+pub mod certs;
 mod connection;
 mod folder;
 mod ports;

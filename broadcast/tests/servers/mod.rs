@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use flota_test_certs::{Authority, Identity};
+use flota_test_support::certs::{Authority, Identity};
 use flota_test_support::free_tcp_port;
 use flota_test_support::wait::Deadline;
 

@@ -74,7 +74,7 @@ fn one_shot_commands_do_not_wait_if_every_broker_rejects_the_password() {
 
 #[test]
 fn a_secret_in_the_wrong_setting_is_not_shown() {
-    let ca = flota_test_certs::Authority::new();
+    let ca = flota_test_support::certs::Authority::new();
     let client = ca.issue("client", &[]);
     let key = std::fs::read_to_string(&client.key).unwrap();
     let secret = &key.lines().nth(2).unwrap()[..20];

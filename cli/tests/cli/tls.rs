@@ -8,7 +8,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use flota_test_certs::Authority;
+use flota_test_support::certs::Authority;
 
 use crate::connect::run_with;
 use crate::support::{

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use flota_test_certs::Authority;
+use flota_test_support::certs::Authority;
 use flota_tokio::diagnostic::Level;
 use flota_tokio::{Client, Config, Finding, Options, Tls, connect_with};
 

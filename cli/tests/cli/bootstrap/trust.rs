@@ -1,6 +1,6 @@
 //! Which roster entries get a client's password and messages.
 
-use flota_test_certs::Authority;
+use flota_test_support::certs::Authority;
 
 use super::{ROSTER, join, through, until_listed, used};
 use crate::support::{

@@ -12,7 +12,7 @@ use std::fs;
 use std::io::{self, Read, Write};
 
 use bytes::BufMut;
-use flota_test_certs::{Authority, Identity};
+use flota_test_support::certs::{Authority, Identity};
 use pkcs8::pkcs5::pbes2::Parameters;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

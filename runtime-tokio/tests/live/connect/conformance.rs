@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use flota_core::config::{Config, Endpoint};
 use flota_core::driver::conformance::{Host, conformance};
-use flota_test_certs::Authority;
+use flota_test_support::certs::Authority;
 use flota_tokio::{Client, ConnectError, Options, Tls};
 
 use crate::connect::fixtures::{Secured, mutual_tls};

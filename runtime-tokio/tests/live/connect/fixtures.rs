@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use flota_core::output::Unready;
-use flota_test_certs::{Authority, Identity};
+use flota_test_support::certs::{Authority, Identity};
 use flota_tokio::{Client, Diagnostic, Diagnostics, Options, Tls, connect_with};
 
 use crate::support::{Redis, eventually, free_tcp_port, within};

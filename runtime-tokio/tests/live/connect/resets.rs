@@ -13,7 +13,7 @@ use flota_core::driver::net::{Net, Stream};
 use flota_core::driver::{self, Alarm};
 use flota_core::op::{OpError, Policy};
 use flota_core::time::Now;
-use flota_test_certs::Authority;
+use flota_test_support::certs::Authority;
 use flota_tokio::config::Endpoint;
 use flota_tokio::{Error, Message, Tokio};
 

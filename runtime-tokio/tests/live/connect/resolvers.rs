@@ -7,7 +7,7 @@ use std::time::Duration;
 use flota_core::driver::net::{Lookup, Net};
 use flota_core::driver::{self, Alarm};
 use flota_core::time::Now;
-use flota_test_certs::Authority;
+use flota_test_support::certs::Authority;
 use flota_tokio::config::Endpoint;
 use flota_tokio::{Client, Options, Tls, Tokio};
 use tokio::time::sleep;

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use flota_core::output::UnreadyReason;
-use flota_test_certs::Authority;
+use flota_test_support::certs::Authority;
 use flota_tokio::{Options, Tls, connect_with};
 
 use crate::connect::fixtures::{NAME, Secured, mutual_tls, ready, refusal, reported};

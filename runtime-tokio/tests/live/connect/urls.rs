@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use flota_test_certs::Authority;
+use flota_test_support::certs::Authority;
 use flota_tokio::{Options, connect_url, connect_with};
 
 use crate::connect::fixtures::{Secured, mutual_tls, ready, refusal, reported};

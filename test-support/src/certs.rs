@@ -1,7 +1,5 @@
 //! Throwaway TLS certificates for tests and benchmarks.
 
-#![allow(clippy::unwrap_used, reason = "only tests and benchmarks use this crate")]
-
 use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -4,11 +4,19 @@
 #   entrypoint.sh [redis-server | valkey-server] [--SETTING VALUE]...   run a broker
 #   entrypoint.sh health                                                exit 0 if the broker is ready
 #   entrypoint.sh alive                                                 exit 0 also while it loads or is busy
+#   entrypoint.sh paired SELF SENTINELS NAME=SERVER,SERVER              run one server of a pair; see pair.sh
+#   entrypoint.sh sentinel SELF SENTINELS NAME=SERVER,SERVER...         run a Sentinel; see sentinel.sh
+#   entrypoint.sh paired-health | sentinel-health                       exit 0 if that server or Sentinel is ready
+#   entrypoint.sh backup DIRECTORY KEEP                                 save all brokers; see backup.sh
+#   entrypoint.sh restore FILE                                          copy a snapshot to an empty data directory
 #   entrypoint.sh COMMAND [ARGUMENT]...                                 run any other command unchanged
 #
 # A server argument is refused if a variable controls its setting, except --maxmemory. The IMQ_REDIS_CONF file can set
 # appendfsync and maxmemory. Give Docker --no-healthcheck for another command that runs for long. As PID 1, the script
 # reaps orphans, so it needs no --init.
+#
+# IMQ_PERSISTENCE=rdb and off are refused while an append-only file exists. A switch to aof or both converts dump.rdb, and
+# needs room for a copy of it. A changed password file fails `health` until the broker restarts.
 #
 # It also runs on a Linux host, as any user. It needs the folder entrypoint/ beside it, bash 4.4, util-linux 2.33,
 # flota, the server and its CLI, and openssl for TLS.
@@ -57,10 +65,21 @@ source "$parts/snapshot.sh"
 source "$parts/probe.sh"
 # shellcheck source=entrypoint/supervise.sh
 source "$parts/supervise.sh"
+# shellcheck source=entrypoint/client.sh
+source "$parts/client.sh"
+# shellcheck source=entrypoint/sentinel.sh
+source "$parts/sentinel.sh"
+# shellcheck source=entrypoint/pair.sh
+source "$parts/pair.sh"
+# shellcheck source=entrypoint/backup.sh
+source "$parts/backup.sh"
 
 main() {
   case ${1:-} in
     health | alive) probe "$1" ;;
+    paired-health) probe_paired ;;
+    sentinel-health) probe_sentinel ;;
+    paired | sentinel | backup | restore) "run_$1" "${@:2}" ;;
     redis-server | valkey-server | */redis-server | */valkey-server) run_broker "$@" ;;
     '' | -* | *.conf) run_broker "$(first_program redis-server valkey-server)" "$@" ;;
     *) exec "$@" ;;
@@ -82,6 +101,7 @@ run_broker() {
     return
   fi
   open_data_dir
+  [[ -z $peer_ip ]] || prepare_pair
   supervise
 }
 

@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154 # server.sh assigns persistence.
+# shellcheck shell=bash disable=SC2154 # server.sh assigns persistence, and pair.sh peer_ip.
 # Chooses and locks the data directory, and makes sure that the server loads the data in it.
 # A switch to aof or both converts dump.rdb, after a trial load of it.
 
@@ -83,7 +83,8 @@ check_stored_format() {
         "set IMQ_PERSISTENCE=aof; to switch, run and stop the broker once with both, then delete appendonly* there"
       ;;
     aof:yes)
-      [[ ! -s $data_dir/dump.rdb ]] || log "warning: ignoring ${data_dir@Q}/dump.rdb, because the server loads its \
+      # A replica keeps the snapshot of its last synchronisation.
+      [[ ! -s $data_dir/dump.rdb || -n $peer_ip ]] || log "warning: ignoring ${data_dir@Q}/dump.rdb, because the server loads its \
 append-only file; restore a snapshot onto an empty volume"
       ;;
     aof:no | both:no)

@@ -25,11 +25,35 @@ check_probe_socket() {
 probe() {
   local reply
   check_announcer "$1" || exit 1
-  reply=$(ping_server "$1" 2>&1) || true
+  reply=$(ask_server "$1" PING 2>&1) || true
   [[ $reply != PONG && $reply != *$'\n'PONG ]] || exit 0
   if [[ $1 == alive && $reply =~ LOADING|BUSY|MISCONF|NOAUTH|WRONGPASS|NOPERM|max\ number\ of\ clients ]]; then exit 0; fi
   log "the server is not ready: ${reply:-no reply to PING within $PROBE_SECONDS s}"
   if [[ $reply == *WRONGPASS* ]]; then log "if the password has changed, restart the broker"; fi
+  exit 1
+}
+
+# A replica is ready when it can replace its primary, because a rollout or an eviction stops that next.
+probe_paired() {
+  local info
+  info=$(ask_server health INFO 2>&1) || true
+  has_line "$info" role:slave || probe health
+  if has_line "$info" 'master_link_status:down|slave_priority:0'; then
+    log "the server is a replica that is not synchronised; see its log"
+    exit 1
+  fi
+}
+
+probe_sentinel() {
+  local reply
+  reply=$(ask_server health INFO sentinel 2>&1) || true
+  if has_line "$reply" sentinel_tilt:1; then
+    reply="it has suspended failovers after a stall (TILT)"
+  elif [[ $reply =~ master0:name=([^,]+) ]]; then
+    reply=$(ask_server health SENTINEL CKQUORUM "${BASH_REMATCH[1]}" 2>&1) || true
+  fi
+  [[ $reply != OK* ]] || exit 0
+  log "the Sentinel is not ready: ${reply:-no reply within $PROBE_SECONDS s}"
   exit 1
 }
 
@@ -53,7 +77,8 @@ check_announcer() {
   return 1
 }
 
-ping_server() {
+# ask_server health|alive COMMAND...
+ask_server() {
   local secret='' user=()
   unset REDISCLI_AUTH VALKEYCLI_AUTH
   # Any reply shows that the server is alive, so liveness does not depend on the password.
@@ -67,5 +92,5 @@ ping_server() {
     fi
   fi
   [[ -z $secret ]] || export REDISCLI_AUTH=$secret
-  timeout "$PROBE_SECONDS" "$(first_program redis-cli valkey-cli)" -s "$(probe_socket)" "${user[@]}" PING
+  timeout "$PROBE_SECONDS" "$(first_program redis-cli valkey-cli)" -s "$(probe_socket)" "${user[@]}" "${@:2}"
 }

@@ -23,6 +23,8 @@ configure_server() {
 
   # The last line for a setting wins, so the included file overrides only these defaults.
   setting appendfsync everysec
+  # Otherwise a backup of Redis 6 leaves a dump.rdb on the volume.
+  setting repl-diskless-sync yes
   configure_default_memory
   [[ -z $included_file ]] || setting include "$included_file"
 

@@ -18,6 +18,7 @@ supervise() {
   trap : HUP PIPE
 
   start_server
+  if [[ -n $peer_ip ]]; then join_pair {data_lock}>&- & fi
   if is_running "$server_pid" && ((${#announcer_command[@]} > 0)); then start_announcer; fi
   wait_for_an_exit
   if is_running "$server_pid"; then stop_server; else withdraw_dead_server; fi

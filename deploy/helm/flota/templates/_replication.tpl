@@ -5,15 +5,19 @@
 {{- if dig "enabled" false (.Values.replication | default dict) }}true{{ end -}}
 {{- end -}}
 
-{{/* Takes (list ROOT NUMBER), and gives that broker as the entrypoint reads it: NAME=SERVER,SERVER. */}}
-{{- define "flota.pair" -}}
-{{- $set := printf "%s-%d" (include "flota.name" (first .)) (last .) -}}
-{{ $set }}={{ $set }}-0,{{ $set }}-1
-{{- end -}}
-
-{{- define "flota.sentinels" -}}
-{{- $set := printf "%s-sentinel" (include "flota.name" .) -}}
-{{ $set }}-0,{{ $set }}-1,{{ $set }}-2
+{{/*
+Takes (list ROOT COMMAND BROKER_NUMBERS), and gives the entrypoint's arguments. The hosts are Services; a pod's bare name
+would resolve to its own address. An older image fails on these arguments, whereas it would ignore variables.
+*/}}
+{{- define "flota.replicationArgs" -}}
+{{- $name := include "flota.name" (first .) -}}
+{{- $domain := printf "%s.svc" (first .).Release.Namespace -}}
+- {{ index . 1 }}
+- $(OWN_POD).{{ $domain }}
+- {{ range until 3 }}{{ if . }},{{ end }}{{ $name }}-sentinel-{{ . }}.{{ $domain }}{{ end }}
+{{- range last . }}
+- {{ $name }}-{{ . }}={{ $name }}-{{ . }}-0.{{ $domain }},{{ $name }}-{{ . }}-1.{{ $domain }}
+{{- end }}
 {{- end -}}
 
 {{/* A broker's pod without a drain, which a failover makes unnecessary. Servers and Sentinels adapt it. */}}

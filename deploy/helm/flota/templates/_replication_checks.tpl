@@ -17,9 +17,11 @@
 {{- end -}}
 {{- range $found -}}
   {{- $labels := dig "metadata" "labels" dict . -}}
-  {{- if and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (eq (get $labels "app.kubernetes.io/name") "flota") (eq (get $labels "app.kubernetes.io/component") "broker") -}}
+  {{- $pattern := printf (ternary "^%s(-([0-9]+))?$" "^data-%s(-([0-9]+))?-[0-9]+$" (eq (get . "kind") "StatefulSet")) (regexQuoteMeta $name) -}}
+  {{- /* A restored claim has no labels. */ -}}
+  {{- if and (regexMatch $pattern (dig "metadata" "name" "" .)) (has (get $labels "app.kubernetes.io/instance") (list "" $.Release.Name)) -}}
     {{- $object := printf "the %s %s" .kind .metadata.name -}}
-    {{- $number := get $labels "flota/broker" -}}
+    {{- $number := regexReplaceAll $pattern .metadata.name "${2}" -}}
     {{- if and (ne (empty $number) (empty $replicated)) (ne (get $labels "flota/state") "drained") -}}
       {{- fail (printf "replication.enabled cannot change, because no broker would serve the messages of %s: install a second release, and remove this one and its claims when its queues are empty" $object) -}}
     {{- else if and $number (ge (atoi $number) $count) -}}

@@ -4,8 +4,7 @@
 {{- $pod := include "flota.replicationPod" $ | fromYaml }}
 {{- $_ := mergeOverwrite $pod.metadata.labels $selector }}
 {{- $server := first $pod.spec.containers }}
-{{- /* An older image fails on these arguments. It would ignore variables, and run two primaries. */}}
-{{- $_ := set $server "args" (list "paired" "$(OWN_POD)" (include "flota.sentinels" $) (include "flota.pair" (list $ $number))) }}
+{{- $_ := set $server "args" (include "flota.replicationArgs" (list $ "paired" (list $number)) | fromYamlArray) }}
 {{- $_ := set $server.readinessProbe "exec" (dict "command" (list "/usr/local/bin/entrypoint.sh" "paired-health")) }}
 {{- $name := printf "%s-%d" (include "flota.name" $) $number }}
 ---

@@ -14,8 +14,7 @@
 {{- range $sentinel.env }}
   {{- if regexMatch "^(OWN_POD|FLOTA_LISTEN|FLOTA_DATA_DIR|IMQ_REQUIREPASS_FILE|IMQ_TLS_.*)$" .name }}{{ $env = append $env . }}{{ end }}
 {{- end }}
-{{- $args := list "sentinel" "$(OWN_POD)" (include "flota.sentinels" .) }}
-{{- range until (int .Values.replicaCount) }}{{ $args = append $args (include "flota.pair" (list $ .)) }}{{ end }}
+{{- $args := include "flota.replicationArgs" (list . "sentinel" (until (int .Values.replicaCount))) | fromYamlArray }}
 {{- range $field, $value := dict "name" "sentinel" "args" $args "env" $env "ports" (slice $sentinel.ports 0 1) "resources" .Values.replication.sentinel.resources }}
   {{- $_ := set $sentinel $field $value }}
 {{- end }}

@@ -1,0 +1,65 @@
+"""The commands of docs/backup.md, on real pods."""
+
+import json
+import re
+
+from load import Load
+from pods import NODE, REPOSITORY, PodTestCase, on_node
+from support import ROOT, json_lines
+
+BACKUP, RESTORE = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/backup.md").read_text(), re.DOTALL)
+CLAIM = {
+    "apiVersion": "v1",
+    "kind": "PersistentVolumeClaim",
+    "metadata": {"name": "flota-backups"},
+    "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
+}
+
+
+class Backup(PodTestCase):
+    def test_a_restore_repeats_and_loses_only_what_followed_the_snapshot(self):
+        # A scheduled backup must not replace the one that the test takes.
+        self.install({"tls": {"enabled": True}, "drain": {"enabled": False}, "backup": {"schedule": "0 0 29 2 *"}})
+        self.wait_for_rollout()
+        # Live messages could be lost with the broker, so that traffic ends after the backup.
+        traffic, load = Load(self, pod="traffic").start(), Load(self)
+        load.add_backlog(3000)
+        doomed = "--broker=flota-1.flota"
+        load.flota("send", "marks", doomed, stdin="handled-before\n")
+        self.assertEqual(load.flota("consume", "marks", "--group=g", "--max=1"), "handled-before\n")
+        load.flota("send", "marks", doomed, stdin="handled-after\n")
+
+        take_backup(self)
+        traffic.verify()
+        self.assertEqual(len(list(self.volume("flota-backups").glob("latest/*.rdb"))), 3)
+        self.assertEqual(load.flota("consume", "marks", "--group=g", "--max=1"), "handled-after\n")
+        load.flota("send", "marks", doomed, stdin="sent-after\n")
+
+        store = self.redis("flota-1", "GET", "streaming:mq:store")
+        self.kubectl("delete", "pvc/data-flota-1", "pod/flota-1")
+        self.wait_for_pod("flota-1")
+        self.wait_for(lambda: self.missing(load) == [store], "the roster does not name the lost broker")
+
+        run_page(self, RESTORE, f"STORE={store}", f"IMAGE={REPOSITORY}:current")
+        self.wait_for_rollout()
+        self.wait_for(lambda: not self.missing(load), "the roster still misses a broker")
+        self.assertEqual(load.flota("consume", "marks", "--group=g", "--idle=10s"), "handled-after\n")
+        self.assertEqual(load.verify(), 0)
+
+    def missing(self, load):
+        return [entry["store_id"] for entry in json_lines(load.flota("roster", "--json")) if entry["state"] != "ready"]
+
+
+def take_backup(test):
+    test.kubectl("create", "-f-", stdin=json.dumps(CLAIM))
+    run_page(test, BACKUP)
+
+
+def run_page(test, commands, *variables):
+    """Runs them in a copy of the checkout, with the test's namespace as the current one."""
+    checkout = test.share(ROOT / "deploy").parent
+    config = json.loads(test.kubectl("config", "view", "--raw", "--output=json"))
+    config["contexts"][0]["context"]["namespace"] = test.namespace
+    path = NODE / f"state/{test.namespace}.conf"
+    on_node("tee", path, stdin=json.dumps(config))
+    on_node("env", f"--chdir={checkout}", f"KUBECONFIG={path}", *variables, "sh", "-ec", commands)

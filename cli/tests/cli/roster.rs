@@ -61,7 +61,8 @@ fn a_dead_broker_is_named_with_its_messages_and_blocks_no_send() {
     let doctor = fleet.run(&["doctor", "--json"]);
     assert!(doctor.code() == 1 && doctor.text().contains("it held 3 in orders"), "{doctor:?}");
     // A list may name only some brokers on purpose.
-    run(&["doctor", "--broker", &fleet.servers[0].address()], b"").succeeded();
+    let partial = run(&["doctor", "--json", "--broker", &fleet.servers[0].address()], b"").succeeded().text();
+    assert!(partial.contains(&dead) && partial.contains("held 3 unprocessed messages"), "{partial}");
 
     assert_eq!(fleet.run(&["roster", "remove", &fleet.servers[0].address()]).code(), 1, "it is available");
     fleet.run(&["roster", "remove", &dead]).succeeded();

@@ -17,7 +17,7 @@ mod replication;
 mod settings;
 #[cfg(all(test, not(loom)))]
 mod tests;
-mod text;
+pub(super) mod text;
 mod trends;
 
 use alloc::boxed::Box;
@@ -173,6 +173,7 @@ impl Doctor {
         let (client, commands) = (&self.admin.client, &self.commands);
         let (shared, fleet) = (client.admin_shared(), client.fleet());
         let mut findings = brokers::check(snapshot, &fleet, commands);
+        findings.extend(brokers::unlisted(snapshot, &shared.options.config().brokers, commands));
         findings.extend(brokers::missing(snapshot, self.expected_brokers));
         findings.extend(self.refusals.check(&client.signature_refusals().await.unwrap_or_default(), snapshot.taken_ms));
         for broker in snapshot.brokers.iter().filter(|broker| brokers::answers(broker)) {

@@ -8,8 +8,9 @@ use alloc::vec::Vec;
 use super::Finding;
 use super::settings::SAVE_HINT;
 use super::text::{Commands, count, duration};
+use crate::config::Endpoint;
 use crate::diagnostic::{Diagnostic, Level, SignatureRefusals, remedy};
-use crate::driver::admin::{BrokerSnapshot, BrokerState, Snapshot};
+use crate::driver::admin::{BrokerSnapshot, BrokerState, RosterEntry, Snapshot};
 use crate::driver::client::BrokerInfo;
 use crate::output::UnreadyReason;
 use crate::reply::ErrorClass;
@@ -35,6 +36,26 @@ pub(super) fn check(snapshot: &Snapshot, fleet: &[BrokerInfo], commands: &Comman
         findings.extend(found.into_iter().map(|finding| finding.on(broker)));
     }
     findings
+}
+
+/// Reports the members of the roster that the fixed list `listed` leaves out. That may be on purpose, unless the list is one DNS
+/// name for several servers.
+pub(super) fn unlisted(snapshot: &Snapshot, listed: &[Endpoint], commands: &Commands) -> Vec<Finding> {
+    let names_fleet =
+        matches!(listed, [name @ Endpoint::Name(..)] if snapshot.brokers.iter().all(|it| it.address != *name));
+    let finding = |entry: &RosterEntry| {
+        let held = match entry.unprocessed {
+            0 => "may hold messages".into(),
+            left => format!("held {} at its last count", count(left, "unprocessed message")),
+        };
+        let message = format!("the broker is in the roster and {held}, but is not among the given brokers");
+        let remove = commands.flota("roster remove", &[&entry.address.to_string()], &[]);
+        let hint =
+            format!("start it again or list it; --bootstrap checks every member. If it is gone for good, run {remove}");
+        Finding::new(if names_fleet { Level::Error } else { Level::Warn }, "broker_vanished", message, hint)
+            .on(&BrokerSnapshot::at(entry.address.clone()))
+    };
+    snapshot.unlisted.iter().map(finding).collect()
 }
 
 /// Whether the broker answers, but refused a command that the snapshot needs.

@@ -160,7 +160,11 @@ fn memory(snapshot: &Snapshot, broker: &BrokerSnapshot, commands: &Commands) -> 
     });
     let more_room = match broker.used_memory.max(broker.max_memory) {
         Some(size) => {
-            format!("run `CONFIG SET maxmemory {}` if the host has that memory", mebibytes(size.saturating_mul(2)))
+            let size = mebibytes(size.saturating_mul(2));
+            format!(
+                "run `CONFIG SET maxmemory {size}` if the host has that memory (with the broker image, set IMQ_MAXMEMORY \
+                 or the chart's maxmemory instead)"
+            )
         }
         None => "raise maxmemory".into(),
     } + ", or add a broker";
@@ -194,7 +198,9 @@ fn mebibytes(bytes: u64) -> String {
 }
 
 pub(super) fn config_hint(setting: &str) -> String {
-    format!("run `CONFIG SET {setting}` on the broker, and put the setting in its configuration file")
+    format!(
+        "run `CONFIG SET {setting}` on the broker, and put the setting in its configuration file (the broker image allows only the file)"
+    )
 }
 
 pub(super) fn field<'a>(broker: &'a BrokerSnapshot, name: &str) -> Option<&'a str> {

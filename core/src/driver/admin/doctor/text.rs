@@ -92,7 +92,7 @@ pub(super) fn duration(ms: u64) -> String {
 }
 
 /// `1.5 MiB` or `4.0 GiB`.
-pub(super) fn bytes(bytes: u64) -> String {
+pub(in crate::driver::admin) fn bytes(bytes: u64) -> String {
     let (shift, unit) = match bytes {
         0..0x400 => return format!("{bytes} B"),
         0x400..0x10_0000 => (10, "KiB"),

@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use super::Requests;
 use crate::config::Endpoint;
-use crate::driver::admin::{ConsumerStatus, GroupState};
+use crate::driver::admin::{ConsumerStatus, GroupState, RosterEntry};
 use crate::id::BrokerId;
 use crate::op::Retention;
 
@@ -29,6 +29,8 @@ pub struct Snapshot {
     /// The services that have waiting requests.
     pub(in crate::driver::admin) services: BTreeMap<String, Requests>,
     pub(in crate::driver::admin) queue_prefix: String,
+    /// The members of the roster that may hold messages, but are not in the client's fixed list.
+    pub(in crate::driver::admin) unlisted: Vec<RosterEntry>,
 }
 
 impl Snapshot {

@@ -132,6 +132,7 @@ impl Monitor {
         let is_discovered = self.admin.client.admin_shared().options.finds_brokers();
         let members = Members { roster, fleet: &self.admin.client.fleet(), is_discovered, now_ms: snapshot.taken_ms };
         snapshot.brokers = self.known.brokers(&members);
+        snapshot.unlisted = members.unlisted(&snapshot.brokers);
         snapshot.queue_prefix.clone_from(&self.queue_prefix);
         snapshot.services = requests::merge(readings.iter_mut().flat_map(|reading| reading.requests.drain(..)));
         let shards = readings.into_iter().flat_map(|reading| reading.shards);

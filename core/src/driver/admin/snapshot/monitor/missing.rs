@@ -2,6 +2,7 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use crate::driver::admin::RosterEntry;
 use crate::driver::admin::roster::{Roster, RosterState, UNCOUNTED};
@@ -66,6 +67,15 @@ impl Members<'_> {
             };
             Some(vanished(entry, cause))
         })
+    }
+
+    /// The members that may hold messages, but that a fixed list leaves out.
+    pub(super) fn unlisted(&self, known: &[BrokerSnapshot]) -> Vec<RosterEntry> {
+        let is_known = |entry: &RosterEntry| {
+            known.iter().any(|it| it.address == entry.address || it.store_id.as_ref() == Some(&entry.store_id))
+        };
+        let members = self.roster.entries().filter(|entry| !self.is_discovered && entry.is_expected(self.now_ms));
+        members.filter(|it| (it.unprocessed > 0 || it.contents == UNCOUNTED) && !is_known(it)).cloned().collect()
     }
 
     fn entry_of(&self, broker: &BrokerSnapshot) -> Option<&RosterEntry> {

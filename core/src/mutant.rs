@@ -223,6 +223,8 @@ mutants! {
     DrainForgetsDueTime, "drain-forgets-due-time", [75], "a moved message that is scheduled becomes due at once";
     DrainForgetsExpiry, "drain-forgets-expiry", [75], "a moved message no longer expires";
     DrainForgetsHandled, "drain-forgets-handled", [75], "a drain does not copy the records with which groups deduplicate";
+    DrainIgnoresProducers, "drain-ignores-producers", [74, 63], "a drain on stop succeeds before producers have noticed it";
+    DrainReusesKeys, "drain-reuses-keys", [63, 74, 75], "a drain on stop misses the keys that appear after its first walk";
     DrainSkipsReorder, "drain-skips-reorder", [75], "a drain leaves a key's newer messages before the moved ones";
     MarkIgnored, "mark-ignored", [63], "producers ignore that a broker is draining";
     PausedReads, "paused-reads", [64], "a paused group keeps reading";

@@ -57,7 +57,7 @@ use crate::topic::{BadName, MAX_PARTITIONS};
 pub use coverage::Coverage;
 pub use dead::{DeadLetter, DeadLetterPages, Sweep, Swept};
 pub use doctor::{Doctor, Finding};
-pub use drain::{Drain, DrainPreview, Drained, Left, LeftKind};
+pub use drain::{Drain, DrainPreview, Drained, Fit, Left, LeftKind, on_stop};
 pub use groups::{ConsumerStatus, GroupChange, GroupState, GroupStatus};
 pub use grow::Grown;
 pub use jobs::{JobList, JobState, ListedJob};

@@ -46,6 +46,8 @@ pub use admin::{
 };
 pub use admin::{Cancellation, JobStatus, TrackedState};
 pub use admin::{Doctor, Finding, RosterEntry, RosterState};
+#[doc(hidden)]
+pub use admin::{Fit, on_stop};
 pub use admin::{JobList, JobState, ListedJob, ScheduledMessage, ScheduledSelection};
 pub use alarm::{Alarm, Timer};
 #[doc(hidden)]

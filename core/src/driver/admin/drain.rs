@@ -15,16 +15,19 @@ mod courier;
 mod inventory;
 mod item;
 mod moving;
+pub mod on_stop;
 mod order;
 mod preview;
 mod producers;
 mod queues;
 mod records;
 mod replicas;
+mod room;
 mod settings;
 mod shutdown;
 mod targets;
 mod tracked;
+mod walk;
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -36,9 +39,11 @@ use self::inventory::{Inventory, Topic};
 use self::order::Unordered;
 pub use self::preview::DrainPreview;
 pub(super) use self::replicas::{PROMOTION_NOTICE_MS, Replicas};
+pub use self::room::Fit;
 use self::settings::Settings;
 use self::targets::{History, Targets};
-use super::scope::{is_outage, join_all};
+use self::walk::Walks;
+use super::scope::is_outage;
 use super::{Access, Admin, Broker, GroupReport, PartitionReport, lua, parse, word, words};
 use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
@@ -70,8 +75,9 @@ const SOON_MS: u64 = 60_000;
 /// counted. Consumers count as absent after 30 s, and a drain waits only for messages that are due within a minute.
 ///
 /// - A backlog is stored once if every group needs it. It is copied for each group if some groups have handled it, if
-///   its messages have keys and a group is running, or if the topic has a length limit. Such copies stop when the
-///   target's memory is 80% full, if `INFO` is allowed.
+///   its messages have keys and a group is running, or if the topic has a length limit.
+/// - Messages without a key go to the target with the most free memory, or to each in turn if one has no `maxmemory` or refuses
+///   `INFO`. Messages fill a target up to 80% of `maxmemory`, and records up to 90%.
 /// - A target's replicas confirm each copy before the original is removed. A primary that has lost its replicas gets no
 ///   messages, because one of them may have replaced it. The first move to a broker with replicas can wait 2.5 s for a
 ///   new primary to appear. An interruption leaves at most 100 messages on both brokers.
@@ -83,7 +89,7 @@ const SOON_MS: u64 = 60_000;
 ///   gzip form), or if it is under `imq` or a [given prefix](Self::with_prefix).
 ///
 /// A topic with one partition and one group takes fewer than 25 round trips, plus four for each further 100 messages
-/// without keys. Replicas and a drain for shutdown each add one for each 100. The ACL `+@all -@dangerous` is
+/// without keys. Replicas add one for each 100, and a drain for shutdown up to two. The ACL `+@all -@dangerous` is
 /// sufficient: without `CLIENT LIST`, consumers are detected by their idle times and leases.
 ///
 /// # The order of keys
@@ -135,6 +141,8 @@ pub struct Drain {
     may_be_recorded: AtomicBool,
     /// The markers of the streams that are adopted on the other brokers, once they were scanned.
     peer_markers: Mutex<Option<Vec<key::Key>>>,
+    has_checked_fit: AtomicBool,
+    walks: Walks,
     history: Mutex<History>,
     unordered: Mutex<Unordered>,
     unrecognized: Mutex<Vec<String>>,
@@ -281,6 +289,8 @@ impl Drain {
             has_disconnected: AtomicBool::new(false),
             may_be_recorded: AtomicBool::new(true),
             peer_markers: Mutex::new(None),
+            has_checked_fit: AtomicBool::new(false),
+            walks: Walks::new(),
             history: Mutex::new(History::default()),
             unordered: Mutex::new(Unordered::default()),
             unrecognized: Mutex::new(Vec::new()),
@@ -332,6 +342,7 @@ impl Drain {
         if now.is_empty() {
             self.disconnect_stragglers().await?;
             // Keys are examined one after the other, so one pass can miss a message that a consumer moves between two of them.
+            self.forget_keys();
             now = self.look_once().await?;
         }
         if self.may_be_recorded.swap(now.is_empty(), Ordering::Relaxed) || now.is_empty() {
@@ -347,28 +358,25 @@ impl Drain {
     ///
     /// # Errors
     ///
-    /// [`Error::LastBroker`] if there is no other broker, and when a broker is full or does not respond. It is safe to repeat.
+    /// [`Error::LastBroker`] if there is no other broker, and when all are full or one does not respond. It is safe to repeat.
     pub async fn copy_topic_settings(&self) -> Result<(), Error> {
-        let source = &self.source().await?;
-        // A drain for shutdown answers only for its own server.
-        if !self.is_for_shutdown {
-            self.await_source_replicas(source).await?;
+        self.copy_settings(Some(0)).await.map(drop)
+    }
+
+    /// Like [`look`](Self::look), but an empty result also means that the settings have been copied, so that the disk may be
+    /// deleted. `flota drain` and the simulator share it. It is not a stable API.
+    ///
+    /// # Errors
+    ///
+    /// As for `look` and `copy_topic_settings`.
+    #[doc(hidden)]
+    pub async fn look_and_finish(&self) -> Result<Drained, Error> {
+        let now = self.look().await?;
+        if !now.is_empty() {
+            return Ok(now);
         }
-        Targets::check_source_is_alone(self, source).await?;
-        let targets = &Targets::find_writable(self, source, true).await?.ok_or_else(|| source.unexpected())?;
-        self.restore_order(targets, None).await?;
-        let (inventory, settings) = &self.merged_inventory(source, source.now_ms().await?).await?;
-        let copied = join_all(targets.iter().map(|target| settings.copy_to(&target.broker)).collect()).await;
-        // Services spread the settings from any one broker.
-        if !copied.iter().any(Result::is_ok) {
-            copied.into_iter().collect::<Result<(), Error>>()?;
-        }
-        if !self.is_mutant(Mutant::DrainForgetsHandled) {
-            records::copy_records(source, targets).await?;
-        }
-        tracked::copy_marks(source, targets, &inventory.marks).await?;
-        tracked::copy_records(source, targets).await?;
-        join_all(targets.iter().map(|target| target.confirm(self)).collect()).await.into_iter().collect()
+        self.copy_topic_settings().await?;
+        self.look().await
     }
 
     async fn look_once(&self) -> Result<Drained, Error> {
@@ -479,6 +487,13 @@ impl Drain {
             }
         }
         found
+    }
+
+    /// Makes the next inventory walk over the keys again.
+    fn forget_keys(&self) {
+        if !self.is_mutant(Mutant::DrainReusesKeys) {
+            self.walks.forget();
+        }
     }
 
     fn is_mutant(&self, mutant: Mutant) -> bool {

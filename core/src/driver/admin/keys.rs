@@ -53,17 +53,11 @@ impl Broker {
 
     /// The keys of type `kind` that match `pattern`. This visits every key of the broker.
     pub(super) async fn keys(&self, pattern: &str, kind: &str) -> Result<BTreeSet<String>, Error> {
-        Ok(self.scan(pattern, kind).await?.0)
-    }
-
-    /// The matching keys of a type, and the number of `SCAN` calls needed to find them.
-    pub(super) async fn scan(&self, pattern: &str, kind: &str) -> Result<(BTreeSet<String>, u64), Error> {
-        let (mut found, mut scan, mut calls) = (BTreeSet::new(), Scan::new(pattern, Some(kind)), 0);
+        let (mut found, mut scan) = (BTreeSet::new(), Scan::new(pattern, Some(kind)));
         while let Some(keys) = scan.next(self).await? {
             found.extend(keys);
-            calls += 1;
         }
-        Ok((found, calls))
+        Ok(found)
     }
 }
 

@@ -20,14 +20,22 @@ impl Client {
 }
 
 /// The namespaces on one broker, relative to the client's own.
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Namespaces(BTreeSet<String>);
 
 impl Namespaces {
     pub(super) async fn find(broker: &Broker) -> Result<Self, Error> {
-        let suffix = format!(":{}", key::STORE);
-        let stores = broker.keys(&format!("*{suffix}"), "string").await?;
-        Ok(Self(stores.iter().filter_map(|store| store.strip_suffix(&suffix)).map(String::from).collect()))
+        Ok(Self::of_stores(&broker.keys(&format!("*:{}", key::STORE), "string").await?))
+    }
+
+    /// The namespaces that have these store ids' keys.
+    pub(super) fn of_stores(keys: &BTreeSet<String>) -> Self {
+        Self(
+            keys.iter()
+                .filter_map(|store| store.strip_suffix(key::STORE)?.strip_suffix(':'))
+                .map(String::from)
+                .collect(),
+        )
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {

@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use super::container::Container;
 use super::item::Item;
+use super::room::Room;
 use super::settings::Settings;
 use super::targets::{Failures, Targets, is_full};
 use super::{Broker, Drain};
@@ -17,6 +18,7 @@ use crate::driver::client::Error;
 use crate::key;
 use crate::mutant::Mutant;
 use crate::op::OpError;
+use crate::time::Mono;
 
 /// After this many refused oversized messages of one topic or queue, the targets are assumed to be full.
 const REFUSALS: usize = 16;
@@ -26,6 +28,10 @@ const RECOVERY_CHECKS: u32 = 20;
 /// A drain for shutdown looks at its broker for longer than this after it has set the mark. A copy that arrived within
 /// this time of the mark is therefore seen, and moved on or reported.
 const FRESH_MARK_MS: u64 = 1_000;
+/// A target's mark is read before a copy, unless it was read this recently. A copy behind an old mark would be a duplicate.
+const RECENT: Duration = Duration::from_millis(100);
+/// What a server needs for a message besides its contents, in bytes.
+const OVERHEAD: usize = 100;
 
 /// Moves the messages of one call of [`Drain::move_idle`], one topic or queue after the other.
 pub(super) struct Courier<'a> {
@@ -35,6 +41,8 @@ pub(super) struct Courier<'a> {
     targets: Targets,
     /// Targets that are full or unavailable.
     failed: Failures,
+    /// When each target was last found not to be draining.
+    unmarked: BTreeMap<usize, Mono>,
     current: Current<'a>,
     moved: u64,
     /// The first failure. It does not stop the other topics and queues.
@@ -47,23 +55,22 @@ struct Current<'a> {
     name: &'a str,
     /// The number of partitions of each target on which the topic has been registered.
     partitions: BTreeMap<usize, u32>,
-    /// Targets that have room for other topics, but not for this one's backlog.
-    crowded: Vec<usize>,
     /// The keys of oversized messages that no target accepted. Later messages of these keys must not overtake them.
     refused: Vec<Option<u64>>,
 }
 
 impl<'a> Courier<'a> {
-    pub(super) fn new(drain: &'a Drain, source: &'a Broker, settings: &'a Settings, targets: Targets) -> Self {
+    pub(super) fn new(drain: &'a Drain, source: &'a Broker, settings: &'a Settings, mut targets: Targets) -> Self {
+        targets.rotate();
         let (failed, current) = (Failures::new(), Current::default());
-        Self { drain, source, settings, targets, failed, current, moved: 0, error: None }
+        Self { drain, source, settings, targets, failed, unmarked: BTreeMap::new(), current, moved: 0, error: None }
     }
 
     /// Starts the next topic or queue.
     pub(super) fn begin(&mut self, name: &'a str) {
-        for index in core::mem::replace(&mut self.current, Current { name, ..Current::default() }).crowded {
-            self.failed.remove(&index);
-        }
+        self.current = Current { name, ..Current::default() };
+        // A target that had no room for a page of one topic may have room for a smaller one.
+        self.failed.retain(|_, error| !matches!(error, Error::NoRoom(_)));
     }
 
     pub(super) fn moved(&self) -> u64 {
@@ -87,23 +94,6 @@ impl<'a> Courier<'a> {
     /// Sends the next messages without a key to another target.
     pub(super) fn rotate(&mut self) {
         self.targets.rotate();
-    }
-
-    /// Excludes the targets that would have no room for other topics if they got more copies of the current one.
-    pub(super) async fn spare_crowded_targets(&mut self) -> Result<(), Error> {
-        for (index, target) in self.targets.iter().enumerate() {
-            if self.failed.contains_key(&index) || !target.is_crowded().await.unwrap_or(false) {
-                continue;
-            }
-            let (address, name) = (&target.broker.info.address, self.current.name);
-            let message =
-                format!("cannot move more of {name} to {address}: a copy for each group would fill its memory");
-            let warning = Diagnostic::warning("drain_target_failed", message).with_broker(address.clone());
-            self.drain.warn(warning.with_remedy("let the groups consume the backlog, or add memory or a broker"));
-            self.failed.insert(index, Error::NoRoom(name.into()));
-            self.current.crowded.push(index);
-        }
-        self.pick(None, &self.failed).map(drop)
     }
 
     /// Moves a page, and returns the messages that stay on the source.
@@ -147,6 +137,7 @@ impl<'a> Courier<'a> {
                     items = rest;
                 }
                 Ok(_) => {}
+                Err(error @ Error::NoSuchBroker(_)) => drop(self.failed.insert(index, error)),
                 Err(error) if is_full(&error) || is_outage(&error) => self.exclude(index, error),
                 Err(error) => return Err(error),
             }
@@ -171,7 +162,8 @@ impl<'a> Courier<'a> {
                 failed.extend(self.failed.clone());
                 continue;
             };
-            if !self.targets.at(index).broker.recovers().await? {
+            let was_sent = !matches!(error, Error::NoRoom(_) | Error::NoSuchBroker(_));
+            if was_sent && !self.targets.at(index).broker.recovers().await? {
                 self.exclude(index, error.clone());
             }
             failed.insert(index, error);
@@ -202,7 +194,11 @@ impl<'a> Courier<'a> {
     /// Fails if a target began to drain so long ago that it could have been found empty. A draining target gets no further copies.
     async fn check_mark(&mut self, index: usize) -> Result<(), Error> {
         let target = &self.targets.at(index).broker;
-        let Some(marked_at_ms) = target.marked_at_ms().await? else { return Ok(()) };
+        let asked = self.drain.admin.client.now().await?.mono;
+        let Some(marked_at_ms) = target.marked_at_ms().await? else {
+            self.unmarked.insert(index, asked);
+            return Ok(());
+        };
         let error = Error::NoSuchBroker(target.info.address.clone());
         self.failed.insert(index, error.clone());
         if target.now_ms().await?.saturating_sub(marked_at_ms) < FRESH_MARK_MS { Ok(()) } else { Err(error) }
@@ -210,8 +206,17 @@ impl<'a> Courier<'a> {
 
     fn exclude(&mut self, index: usize, error: Error) {
         let address = &self.targets.at(index).broker.info.address;
-        let message = format!("cannot move messages to {address}: {}", cause(&error));
-        let remedy = "to keep the order of partly moved keys, restore this broker before restarting the drain";
+        let (cause, remedy) = match error {
+            Error::NoRoom(_) => (
+                "it needs the rest of its memory for new sends".into(),
+                "let consumers catch up, or add memory or a broker",
+            ),
+            _ => (
+                cause(&error),
+                "to keep the order of partly moved keys, restore this broker before restarting the drain",
+            ),
+        };
+        let message = format!("cannot move messages to {address}: {cause}");
         self.drain
             .warn(Diagnostic::warning("drain_target_failed", message).with_broker(address.clone()).with_remedy(remedy));
         self.failed.insert(index, error);
@@ -241,8 +246,25 @@ impl<'a> Courier<'a> {
         }
     }
 
+    /// Fails if a target has no room for `items`, or has begun to drain.
+    async fn admit(&self, index: usize, items: &[Item]) -> Result<(), Error> {
+        let (target, bytes) = (self.targets.at(index), items.iter().map(|item| item.bytes() + OVERHEAD).sum::<usize>());
+        if !target.reserve(bytes as u64, Room::takes_messages).await? {
+            return Err(Error::NoRoom(self.current.name.into()));
+        }
+        if self.drain.is_for_shutdown {
+            let now = self.drain.admin.client.now().await?.mono;
+            if self.unmarked.get(&index).is_none_or(|at| now.since(*at) > RECENT) && target.broker.is_draining().await?
+            {
+                return Err(Error::NoSuchBroker(target.broker.info.address.clone()));
+            }
+        }
+        Ok(())
+    }
+
     /// Writes messages that belong in the same partition of a target.
     async fn copy(&self, container: Container<'_>, index: usize, items: &[Item]) -> Result<(), Error> {
+        self.admit(index, items).await?;
         let (target, name) = (self.targets.at(index), self.current.name);
         let partition = items.first().map_or(0, |first| self.partition_on(index, container, first));
         let mut copies: Vec<Item> = items.iter().map(|item| item.shifted(target.offset_ms)).collect();

@@ -5,7 +5,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::queues::Queues;
-use super::{Broker, SILENT_MS};
+use super::walk::{Keys, Records};
+use super::{Broker, Drain, SILENT_MS};
 use crate::driver::admin::namespaces::Namespaces;
 use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word};
 use crate::driver::client::Error;
@@ -22,6 +23,7 @@ pub(super) struct Inventory {
     pub(super) marks: Vec<Key>,
     /// Other namespaces, whose keys are left out.
     pub(super) namespaces: Namespaces,
+    pub(super) records: Records,
     /// The number of keys examined plus the number of `SCAN` calls: a measure of the cost of taking the inventory.
     pub(super) cost: u64,
 }
@@ -51,9 +53,9 @@ pub(super) struct Probe {
 }
 
 impl Inventory {
-    pub(super) async fn take(broker: &Broker, prefixes: &[String], now_ms: u64) -> Result<Self, Error> {
-        let (mut sets, scans) = broker.scan("*", "zset").await?;
-        let streams = broker.keys(key::TOPIC_STREAMS, "stream").await?;
+    pub(super) async fn take(drain: &Drain, broker: &Broker, now_ms: u64) -> Result<Self, Error> {
+        let Keys { streams, mut sets, mut lists, namespaces, records, pages } = drain.walks.keys(broker).await?;
+        let prefixes = &drain.prefixes;
         // This names the key that would make the next step fail.
         broker.forbidden_streams(&streams).await?;
         let mut topics = topics(broker, &streams, &sets).await?;
@@ -67,16 +69,24 @@ impl Inventory {
                 topic.connected.insert(group.into());
             }
         }
-        let mut lists = broker.keys("*", "list").await?;
-        // Scanned last: a client writes its store id before any list, so each list found has its namespace found too.
-        let namespaces = Namespaces::find(broker).await?;
         for keys in [&mut lists, &mut sets] {
             keys.retain(|key| !namespaces.contain(key, prefixes));
         }
         let mut queues = Queues::find(broker, &lists, &sets, prefixes).await?;
         queues.find_consumers(connections.as_deref(), now_ms);
+        if connections.is_none() && !queues.found.is_empty() {
+            // Only the current lease keys then show that a queue has a consumer.
+            drain.forget_keys();
+        }
         let marks = sets.iter().filter(|set| key::is_cancel_marks(set)).map(|set| set.as_str().into()).collect();
-        Ok(Self { topics, queues, marks, namespaces, cost: scans + (streams.len() + sets.len() + lists.len()) as u64 })
+        let cost = u64::from(pages) + (streams.len() + sets.len() + lists.len()) as u64;
+        Ok(Self { topics, queues, marks, namespaces, records, cost })
+    }
+
+    /// Whether the broker has anything to move or to copy besides settings.
+    pub(super) fn has_data(&self) -> bool {
+        let has_messages = |topic: &Topic| !topic.unfinished.is_empty() || topic.has_scheduled || topic.dead > 0;
+        self.topics.values().any(has_messages) || !self.queues.found.is_empty() || self.records.jobs
     }
 }
 

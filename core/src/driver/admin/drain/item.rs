@@ -121,8 +121,11 @@ impl Item {
 
     /// Whether the message is written by a command of its own, so that a refusal affects no other message.
     pub(super) fn is_oversized(&self) -> bool {
-        let bytes: usize = self.head.iter().chain(&self.fields).map(Bytes::len).sum();
-        self.value_count() > SCRIPT_VALUES || bytes > PAGE_BYTES
+        self.value_count() > SCRIPT_VALUES || self.bytes() > PAGE_BYTES
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.head.iter().chain(&self.fields).map(Bytes::len).sum()
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u64> {

@@ -31,8 +31,9 @@ const BUDGET: u64 = 2_000;
 const BUDGET_PER_KEY: u64 = 500;
 
 /// Which messages a call moves. Each variant includes the ones before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Selection {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Selection {
+    #[default]
     Idle,
     Undelivered,
     All,
@@ -80,7 +81,7 @@ impl Drain {
         self.move_selected(Selection::All).await
     }
 
-    async fn move_selected(&self, selection: Selection) -> Result<u64, Error> {
+    pub(super) async fn move_selected(&self, selection: Selection) -> Result<u64, Error> {
         let source = &self.source().await?;
         // The caller of a drain for shutdown may have to add a new primary to the fleet, so that drain does not wait here.
         let Some(mut targets) = Targets::find_writable(self, source, !self.is_for_shutdown).await? else {
@@ -91,6 +92,9 @@ impl Drain {
         }
         let (store, now_ms) = (&source.store().await?, source.now_ms().await?);
         let (inventory, settings) = &self.merged_inventory(source, now_ms).await?;
+        if inventory.has_data() {
+            self.check_fit(source, &targets).await;
+        }
         super::tracked::copy_marks(source, &targets, &inventory.marks).await?;
         let courier = Courier::new(self, source, settings, targets);
         let budget = BUDGET.saturating_add(inventory.cost.saturating_mul(BUDGET_PER_KEY));
@@ -147,7 +151,9 @@ impl Mover<'_> {
         for report in &reports {
             let partition = Partition { topic: name, number: report.partition };
             if report.groups.is_empty() && !key::is_adopted(name) {
-                self.transfer(Container::Shared { partition, groups: &[], deletes: true }).await?;
+                let (drain, stream) = (self.drain, partition.stream());
+                let moving = self.transfer(Container::Shared { partition, groups: &[], deletes: true });
+                drain.without_reordering(source, &stream, moving).await?;
             }
             let selected = self.select(
                 name,
@@ -251,7 +257,7 @@ impl Mover<'_> {
     ) -> Result<(), Error> {
         // Runs of consecutive entries that the same groups need.
         let mut shared: Vec<(Vec<String>, Vec<Item>)> = Vec::new();
-        let (mut by_group, mut multiplies) = (BTreeMap::<String, Vec<Item>>::new(), false);
+        let mut by_group = BTreeMap::<String, Vec<Item>>::new();
         for Taken { item, mut needs } in page {
             let unread = needs.iter().filter(|(_, deliveries)| *deliveries == 0);
             let groups: Vec<String> = unread.map(|(group, _)| group.clone()).collect();
@@ -262,16 +268,12 @@ impl Mover<'_> {
                     _ => shared.push((groups, [item.clone()].into())),
                 }
             }
-            multiplies |= needs.len() > 1;
             for (group, deliveries) in needs {
                 let deliveries = if self.drain.is_mutant(Mutant::DrainForgetsAttempt) { 0 } else { deliveries };
                 by_group.entry(group).or_default().push(item.clone().delivered(deliveries));
             }
         }
         for (group, items) in by_group {
-            if multiplies {
-                self.courier.spare_crowded_targets().await?;
-            }
             self.move_taken(Container::Backlog { partition, from, group: &group }, items).await?;
         }
         for (groups, items) in shared {

@@ -49,6 +49,19 @@ impl Unordered {
 }
 
 impl Drain {
+    /// Runs `moving` while no other drain restores the order of a stream of `source`. Without a group, nothing marks the entries
+    /// that are being copied, and one that the other drain appends again would be moved twice.
+    pub(super) async fn without_reordering(
+        &self,
+        source: &Broker,
+        key: &Key,
+        moving: impl Future<Output = Result<(), Error>>,
+    ) -> Result<(), Error> {
+        let stream = Stream { target: source, key, holder: &self.address };
+        stream.lock(LOCK_MS).await?;
+        moving.await.and(stream.lock(0).await)
+    }
+
     /// Restores the order of the keys that have been moved in one topic, or in all at the end of the drain.
     pub(super) async fn restore_order(&self, targets: &Targets, topic: Option<&str>) -> Result<(), Error> {
         let mut streams: Vec<_> = self.unordered.lock().0.keys().cloned().collect();

@@ -15,6 +15,8 @@ pub struct DrainPreview {
     pub contents: Drained,
     /// The keys that the drain would leave behind. See [`Drain::unrecognized_keys`].
     pub unrecognized_keys: Vec<String>,
+    /// Whether some of the messages belong to list queues.
+    pub has_list_queues: bool,
 }
 
 impl Admin {
@@ -26,8 +28,12 @@ impl Admin {
     pub async fn preview_drain(&self, broker: &Endpoint, prefixes: &[String]) -> Result<DrainPreview, Error> {
         let drain = prefixes.iter().fold(Drain::new(self, broker), Drain::with_prefix);
         let source = drain.source().await?;
-        Targets::find(&drain, &source).await?;
-        drain.preview(&source).await
+        let targets = Targets::find(&drain, &source).await?;
+        let preview = drain.preview(&source).await?;
+        if !preview.contents.left.is_empty() {
+            drain.check_fit(&source, &targets).await;
+        }
+        Ok(preview)
     }
 
     /// Lists the unprocessed messages on a broker. Unlike [`preview_drain`](Self::preview_drain), this needs no other
@@ -45,9 +51,10 @@ impl Admin {
 impl Drain {
     async fn preview(&self, source: &Broker) -> Result<DrainPreview, Error> {
         let now_ms = source.now_ms().await?;
-        let inventory = Inventory::take(source, &self.prefixes, now_ms).await?;
+        let inventory = Inventory::take(self, source, now_ms).await?;
+        let has_list_queues = !inventory.queues.found.is_empty();
         let contents =
             Drained { unheard: HEARD, ..self.contents(source, inventory, &Settings::default(), now_ms).await? };
-        Ok(DrainPreview { contents, unrecognized_keys: self.unrecognized_keys() })
+        Ok(DrainPreview { contents, unrecognized_keys: self.unrecognized_keys(), has_list_queues })
     }
 }

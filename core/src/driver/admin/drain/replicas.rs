@@ -36,14 +36,18 @@ pub(in crate::driver::admin) struct Replicas {
 impl Replicas {
     /// `known` is the previous result, which saves counting again on a server without `INFO`.
     pub(in crate::driver::admin) async fn of(broker: &Broker, known: Option<Self>) -> Result<Self, Error> {
-        let Some(info) = broker.info_text(None).await? else {
+        Self::from_info(broker, broker.info_text(None).await?.as_deref(), known).await
+    }
+
+    pub(super) async fn from_info(broker: &Broker, info: Option<&str>, known: Option<Self>) -> Result<Self, Error> {
+        let Some(info) = info else {
             if let Some(known) = known {
                 return Ok(known);
             }
             let connected = unless_refused(broker.read(words(["WAIT", "1000", COUNT_MS]), parse::number).await)?;
             return Ok(Self { connected: connected.unwrap_or(0), joins: None, has_backlog: true, ids: [None; 2] });
         };
-        let info = Info::new(&info);
+        let info = Info::new(info);
         let number = |name| info.number(name).unwrap_or(0);
         let (connected, has_backlog) = (number("connected_slaves"), number("repl_backlog_active") == 1);
         // `CONFIG RESETSTAT` clears these counters. But a server without a predecessor has a backlog only for a replica.

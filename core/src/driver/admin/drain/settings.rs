@@ -9,7 +9,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::inventory::Inventory;
-use super::{Broker, Drain};
+use super::records::{self, RecordTargets};
+use super::targets::Targets;
+use super::{Broker, Drain, tracked};
 use crate::diagnostic::Diagnostic;
 use crate::driver::admin::scope::{is_outage, join_all};
 use crate::driver::admin::{PAGE, lua, parse};
@@ -44,9 +46,44 @@ struct Topic {
 }
 
 impl Drain {
+    /// Copies the settings and, if a time is given, the records that have changed since. Returns the time for the next call.
+    pub(super) async fn copy_settings(&self, records_since_ms: Option<u64>) -> Result<u64, Error> {
+        let source = &self.source().await?;
+        // A drain for shutdown answers only for its own server.
+        if !self.is_for_shutdown {
+            self.await_source_replicas(source).await?;
+        }
+        Targets::check_source_is_alone(self, source).await?;
+        let targets = &Targets::find_writable(self, source, true).await?.ok_or_else(|| source.unexpected())?;
+        self.restore_order(targets, None).await?;
+        let now_ms = source.now_ms().await?;
+        let (inventory, settings) = &self.merged_inventory(source, now_ms).await?;
+        let copied = join_all(targets.iter().map(|target| settings.copy_to(&target.broker)).collect()).await;
+        // Services spread the settings from any one broker.
+        if !copied.iter().any(Result::is_ok) {
+            copied.into_iter().collect::<Result<(), Error>>()?;
+        }
+        tracked::copy_marks(source, targets, &inventory.marks).await?;
+        if let Some(since_ms) = records_since_ms {
+            let mut open = RecordTargets::new(targets);
+            if inventory.records.handled && !self.is_mutant(Mutant::DrainForgetsHandled) {
+                records::copy_handled(source, &mut open).await?;
+            }
+            if inventory.records.jobs {
+                // After the clock has been set back, the time of a record does not tell whether it was copied.
+                tracked::copy_records(source, &mut open, if since_ms <= now_ms { since_ms } else { 0 }).await?;
+            }
+        }
+        join_all(targets.iter().map(|target| target.confirm(self)).collect())
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+        Ok(now_ms)
+    }
+
     /// Gives the source the groups, resets and pauses that it has missed, and then takes its inventory.
     pub(super) async fn merged_inventory(&self, source: &Broker, now_ms: u64) -> Result<(Inventory, Settings), Error> {
-        let inventory = Inventory::take(source, &self.prefixes, now_ms).await?;
+        let inventory = Inventory::take(self, source, now_ms).await?;
         let unmarked = self.unmarked_streams(source, &inventory).await?;
         let names = inventory.topics.keys().chain(&unmarked).map(String::as_str).collect();
         let settings = self.read_settings(source, names).await?;
@@ -61,7 +98,10 @@ impl Drain {
                 has_changed = true;
             }
         }
-        let inventory = if has_changed { Inventory::take(source, &self.prefixes, now_ms).await? } else { inventory };
+        if !unmarked.is_empty() {
+            self.forget_keys();
+        }
+        let inventory = if has_changed { Inventory::take(self, source, now_ms).await? } else { inventory };
         Ok((inventory, settings))
     }
 

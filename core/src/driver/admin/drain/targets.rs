@@ -12,6 +12,7 @@ use core::cmp::Reverse;
 use core::time::Duration;
 
 use super::replicas::{PROMOTION_NOTICE_MS, Replicas};
+use super::room::Room;
 use super::{Broker, Drain};
 use crate::command::Command;
 use crate::config::{Endpoint, Placement};
@@ -22,10 +23,9 @@ use crate::effect::Replica;
 use crate::key;
 use crate::mutant::Mutant;
 use crate::name::{MessageId, fnv1a, weigh};
-use crate::reply::{ErrorClass, Info, Reply};
+use crate::reply::{ErrorClass, Reply};
+use crate::sync::Mutex;
 
-/// Messages that are copied once for each group may fill a target's memory up to this share.
-const CROWDED_PERCENT: u64 = 80;
 /// How long a key waits for its unavailable target.
 const FAILOVER_MS: u64 = 15_000;
 
@@ -96,12 +96,14 @@ pub(super) struct Target {
     replicas: Replicas,
     /// How much longer a primary that has replaced this one could still be unknown.
     watch_ms: u64,
+    room: Mutex<Room>,
 }
 
 /// The brokers that can receive messages during one call of [`Drain::move_idle`].
 pub(super) struct Targets {
     all: Vec<Target>,
-    turn: usize,
+    /// The indexes of the targets, in the order in which messages without a key try them.
+    order: Vec<usize>,
     /// The source's time when the targets were found.
     now_ms: u64,
     /// How long a key waits for its unavailable target.
@@ -131,7 +133,7 @@ impl Targets {
             return Err(failure);
         }
         let (now_ms, keeps_keys_together) = (source.now_ms().await?, !drain.is_for_shutdown);
-        Ok(Self { all, turn: 0, now_ms, patience_ms: FAILOVER_MS, keeps_keys_together })
+        Ok(Self { all, order: Vec::new(), now_ms, patience_ms: FAILOVER_MS, keeps_keys_together })
     }
 
     /// Like [`find`](Self::find), without the servers that a promoted replica may have replaced. If that is not clear yet, it
@@ -190,9 +192,13 @@ impl Targets {
         self.all.iter()
     }
 
-    /// Sends the next messages without a key to another broker.
+    /// Sends the next messages without a key to the broker with the most room. If one has no known limit, all take turns.
     pub(super) fn rotate(&mut self) {
-        self.turn = (self.turn + 1) % self.all.len();
+        let (count, first) = (self.all.len(), self.order.first().map_or(0, |last| last + 1));
+        self.order = (first..first + count).map(|index| index % count).collect();
+        if self.all.iter().all(|target| target.room().free().is_some()) {
+            self.order.sort_by_key(|index| Reverse(self.all[*index].room().free()));
+        }
     }
 
     /// The target at an index that [`pick`](Self::pick) returned.
@@ -216,8 +222,7 @@ impl Targets {
                 None => Error::NoSuchBroker(address),
             };
             // Producers keep the key on a broker that fails over, so its older messages must get there too.
-            let may_return =
-                !(is_full(&error) || matches!(error, Error::NoRoom(_))) && self.awaited(seed, history).is_some();
+            let may_return = !is_full(&error) && self.awaited(seed, history).is_some();
             if may_return || (is_pinned && self.keeps_keys_together) {
                 return Err(error);
             }
@@ -225,7 +230,7 @@ impl Targets {
         let usable = (0..self.all.len()).filter(|index| !failed.contains_key(index));
         let picked = match key {
             Some(key) => usable.max_by_key(|index| weigh(self.at(*index).seed, key)),
-            None => usable.min_by_key(|index| *index < self.turn),
+            None => self.order.iter().copied().find(|index| !failed.contains_key(index)),
         };
         picked.ok_or_else(|| {
             failed.values().find(|error| !is_full(error)).cloned().unwrap_or_else(|| Error::NoRoom(topic.into()))
@@ -239,11 +244,10 @@ impl Targets {
         (self.now_ms.abs_diff(since_ms) < self.patience_ms).then(|| address.clone())
     }
 
-    /// The indexes of the two targets on which consumers look up whether a message has been handled.
+    /// The indexes of the targets. Consumers look up on the first two whether a message has been handled.
     pub(super) fn record_brokers(&self, message: MessageId) -> Vec<usize> {
         let mut indexes: Vec<usize> = (0..self.all.len()).collect();
         indexes.sort_by_key(|index| Reverse(weigh(fnv1a(self.at(*index).store.as_bytes()), fnv1a(&message.0))));
-        indexes.truncate(2);
         indexes
     }
 }
@@ -257,11 +261,18 @@ impl Target {
         Err(self.refuse(drain, "its replicas do not confirm writes", "restore its replicas"))
     }
 
-    /// Whether the target should keep the rest of its memory for other topics.
-    pub(super) async fn is_crowded(&self) -> Result<bool, Error> {
-        let info = self.broker.info_text(Some("memory")).await?.unwrap_or_default();
-        let [used, most] = ["used_memory", "maxmemory"].map(|name| Info::new(&info).number(name).unwrap_or(0));
-        Ok(most > 0 && used / CROWDED_PERCENT >= most / 100)
+    /// The target's memory, as far as the drain knows it.
+    pub(super) fn room(&self) -> Room {
+        *self.room.lock()
+    }
+
+    /// Counts a write of `bytes` against the target's memory, if `takes` allows it.
+    pub(super) async fn reserve(&self, bytes: u64, takes: fn(Room, u64) -> bool) -> Result<bool, Error> {
+        let mut room = if self.room().is_outdated() { self.broker.room().await? } else { self.room() };
+        let is_taken = takes(room, bytes);
+        room.add(if is_taken { bytes } else { 0 });
+        *self.room.lock() = room;
+        Ok(is_taken)
     }
 
     async fn check(drain: &Drain, source: &Broker, broker: Broker) -> Result<Option<Self>, Error> {
@@ -271,7 +282,8 @@ impl Target {
             return Ok(None);
         }
         let known = drain.history.lock().replicas(&broker.info.address);
-        let (store, replicas) = (broker.store().await?, Replicas::of(&broker, known).await?);
+        let (store, info) = (broker.store().await?, broker.info_text(None).await?);
+        let replicas = Replicas::from_info(&broker, info.as_deref(), known).await?;
         let is_strict = drain.admin.client.admin_shared().options.config().placement == Placement::Strict;
         let seed = fnv1a(if is_strict { broker.info.address.to_string() } else { store.clone() }.as_bytes());
         let times = [source.now_ms().await?, broker.now_ms().await?, source.now_ms().await?];
@@ -283,7 +295,15 @@ impl Target {
         let known = history.targets.get(&seed).map_or(0, |(_, offset_ms)| *offset_ms);
         let offset_ms = known.max((there - after).saturating_sub(1)).min((there - before).saturating_add(1));
         history.targets.insert(seed, (broker.info.address.clone(), offset_ms));
-        Ok(Some(Self { broker, offset_ms, seed, store, replicas, watch_ms }))
+        Ok(Some(Self {
+            broker,
+            offset_ms,
+            seed,
+            store,
+            replicas,
+            watch_ms,
+            room: Mutex::new(Room::of(info.as_deref())),
+        }))
     }
 
     /// Fails if the server may have been replaced. `source_store` is the store id of the draining broker.
@@ -322,5 +342,5 @@ impl Broker {
 }
 
 pub(super) fn is_full(error: &Error) -> bool {
-    refusal(error) == Some(ErrorClass::Oom)
+    refusal(error) == Some(ErrorClass::Oom) || matches!(error, Error::NoRoom(_))
 }

@@ -9,6 +9,7 @@ use core::slice::from_ref;
 use bytes::Bytes;
 
 use super::Broker;
+use super::records::RecordTargets;
 use super::targets::Targets;
 use crate::driver::admin::keys::Scan;
 use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word};
@@ -43,19 +44,25 @@ pub(super) async fn copy_marks(source: &Broker, targets: &Targets, sets: &[Key])
     Ok(())
 }
 
-pub(super) async fn copy_records(source: &Broker, targets: &Targets) -> Result<(), Error> {
-    let (mut scan, mut turns) = (Scan::new(key::JOBS, Some("hash")), targets.iter().cycle());
+/// Copies the records that were written at `since_ms` or later.
+pub(super) async fn copy_records(source: &Broker, targets: &mut RecordTargets<'_>, since_ms: u64) -> Result<(), Error> {
+    let mut scan = Scan::new(key::JOBS, Some("hash"));
     while let Some(keys) = scan.next(source).await? {
         let mut keys: Vec<Key> = keys.into_iter().map(Key::from).collect();
-        while let Some(target) = turns.next().filter(|_| !keys.is_empty()) {
-            let get = lua(include_str!("../scripts/records_get.lua"), &keys, [word(PAGE_BYTES)]);
+        while !keys.is_empty() {
+            let get = lua(include_str!("../scripts/records_get.lua"), &keys, [word(PAGE_BYTES), word(since_ms)]);
             let hashes = source.read(get, hashes).await?;
-            let (mut names, mut args) = (Vec::new(), alloc::vec![word(target.offset_ms)]);
+            let (mut names, mut fields) = (Vec::new(), Vec::new());
             for (key, values) in keys.drain(..hashes.len().min(keys.len())).zip(hashes) {
                 names.extend(core::iter::repeat_n(key, values.len() / 2));
-                args.extend(values);
+                fields.extend(values);
             }
-            target.broker.read(lua(PUT, &names, args), parse::any).await?;
+            let mut is_stored = names.is_empty();
+            // Each repetition has one target less.
+            while !is_stored {
+                let (index, target) = targets.roomiest();
+                is_stored = targets.put(index, PUT, &names, [&[word(target.offset_ms)], &fields[..]].concat()).await?;
+            }
         }
     }
     Ok(())

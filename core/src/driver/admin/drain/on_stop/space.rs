@@ -1,0 +1,117 @@
+//! The part of a drain on stop that covers one database and namespace.
+
+use alloc::string::{String, ToString};
+use core::time::Duration;
+
+use super::Count;
+use super::policy::Orders;
+use crate::config::Endpoint;
+use crate::driver::admin::{Admin, Drain};
+use crate::driver::client::Error;
+use crate::mutant::Mutant;
+use crate::output::UnreadyReason;
+
+#[derive(Debug, Default)]
+pub(super) struct Space {
+    admin: Option<Admin>,
+    /// `None` until the broker is marked, and after it has lost the mark.
+    drain: Option<Drain>,
+    count: Option<Count>,
+    /// Whether every producer has noticed the mark, or must read it before its next send.
+    is_quiet: bool,
+    has_copied_settings: bool,
+    /// When the last complete copy of the records began, by the broker's clock.
+    records_copied_ms: Option<u64>,
+    /// Whether the settings and records were copied after the last message had left.
+    is_saved: bool,
+}
+
+impl Space {
+    pub(super) fn is_connected(&self) -> bool {
+        self.admin.is_some()
+    }
+
+    pub(super) fn connect(&mut self, admin: Admin) {
+        self.admin = Some(admin);
+    }
+
+    pub(super) fn disconnect(&mut self) {
+        *self = Self { records_copied_ms: self.records_copied_ms, ..Self::default() };
+    }
+
+    pub(super) fn is_quiet(&self) -> bool {
+        self.is_quiet
+    }
+
+    pub(super) fn is_saved(&self) -> bool {
+        self.is_saved
+    }
+
+    pub(super) fn count(&self) -> Option<&Count> {
+        self.count.as_ref()
+    }
+
+    pub(super) fn pages(&self) -> u32 {
+        self.drain.as_ref().map_or(0, |drain| drain.walks.pages())
+    }
+
+    pub(super) fn failover_of(&self, address: &Endpoint) -> Option<String> {
+        let fleet = self.admin.as_ref()?.client.fleet();
+        let why = fleet.iter().find(|broker| broker.address == *address)?.unready.as_ref()?;
+        (why.reason == UnreadyReason::Replica).then(|| why.detail.to_string())
+    }
+
+    pub(super) async fn mark(&mut self, address: &Endpoint, lifetime: Duration) -> Result<(), Error> {
+        if let (Some(admin), None) = (&self.admin, &self.drain) {
+            let mut drain = admin.drain_for_shutdown(address, lifetime).await?;
+            drain.walks.reuse();
+            self.drain = Some(drain);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn disconnect_producers(&self) -> Result<(), Error> {
+        match &self.drain {
+            Some(drain) if !self.is_quiet => drain.disconnect_producers().await.map(drop),
+            _ => Ok(()),
+        }
+    }
+
+    /// Moves and counts once. Without any target, it fails but still counts.
+    pub(super) async fn step(&mut self, orders: Orders, moved: &mut u64) -> Result<(), Error> {
+        let Some(drain) = &self.drain else { return Ok(()) };
+        if orders.lists_keys {
+            drain.forget_keys();
+        }
+        let result = drain.move_selected(orders.selection).await;
+        *moved += result.as_ref().unwrap_or(&0);
+        self.is_saved &= !matches!(result, Ok(1..));
+        let contents = match drain.look().await {
+            Err(error @ Error::NotDraining(_)) => {
+                *self = Self { admin: self.admin.take(), ..Self::default() };
+                return Err(error);
+            }
+            contents => contents?,
+        };
+        self.is_quiet = contents.unheard.is_zero() || drain.is_mutant(Mutant::DrainIgnoresProducers);
+        let is_empty = self.is_quiet && contents.left.is_empty();
+        // Messages come first, so the early copies wait until only consumers have work left.
+        let only_waits = contents.left.iter().all(|left| left.consumed);
+        let (coverage, unrecognized_keys) = (drain.admin.take_coverage(), drain.unrecognized_keys());
+        self.count = Some(Count { contents, coverage, unrecognized_keys });
+        self.is_saved &= is_empty;
+        result?;
+        let is_early = orders.copies_early && only_waits && self.is_quiet && self.records_copied_ms.is_none();
+        if is_early || (is_empty && !self.is_saved) {
+            if !is_empty {
+                drain.forget_keys();
+            }
+            self.records_copied_ms = Some(drain.copy_settings(Some(self.records_copied_ms.unwrap_or(0))).await?);
+            (self.has_copied_settings, self.is_saved) = (true, is_empty);
+        } else if only_waits && !self.has_copied_settings {
+            drain.copy_settings(None).await?;
+            self.has_copied_settings = true;
+        }
+        Ok(())
+    }
+}

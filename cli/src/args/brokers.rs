@@ -75,6 +75,15 @@ pub(crate) struct AnnounceArgs {
     /// Announce only to the pods that match this label selector, as in `kubectl get pods --selector` [default: all pods]
     #[arg(long, value_name = "LABELS", requires = "kubernetes")]
     pub(crate) selector: Option<String>,
+    /// The pod's volume that holds the server's data: skip the drain when the pod restarts on it, and record a drain's result on
+    /// its claim
+    ///
+    /// A pod restarts if it is deleted, not evicted, and its StatefulSet and claim stay. Exit status 0 then does not mean that the
+    /// broker is empty: the claim may be deleted only if it has the label flota/state=drained. The pod's name is HOSTNAME. The
+    /// service account needs `get` on the StatefulSet, `get` and `patch` on the claim, and `create` on events. The announcer takes
+    /// up to 6s longer to exit.
+    #[arg(long, value_name = "NAME", requires = "kubernetes")]
+    pub(crate) data_volume: Option<String>,
     /// The fleet name to announce [default: imq-broker] [env: REDIS_BROADCAST_NAME]
     #[arg(long)]
     pub(crate) name: Option<String>,
@@ -198,6 +207,7 @@ pub(crate) struct DecodeArgs {
 #[derive(Debug, Args)]
 #[command(after_help = examples(&[
     ("List the messages on a broker", "flota drain 10.0.0.5:6379 --dry-run"),
+    ("Check that the other brokers have room for them", "flota drain 10.0.0.5:6379 --check"),
     ("Drain it, moving messages without a consumer to other brokers", "flota drain 10.0.0.5:6379 --move"),
     ("Return it to service", "flota drain 10.0.0.5:6379 --cancel"),
 ]))]
@@ -219,6 +229,15 @@ pub(crate) struct DrainArgs {
     /// List the messages on the broker, without draining it or moving them
     #[arg(long, conflicts_with = "cancel")]
     pub(crate) dry_run: bool,
+    /// Change nothing, and exit 1 unless the broker's data fits on the others up to 80% of their maxmemory
+    ///
+    /// The estimate is the server's used memory, so it covers all namespaces, and also the history that a drain does not move.
+    #[arg(long, conflicts_with_all = ["cancel", "dry_run", "moves", "prefixes"])]
+    pub(crate) check: bool,
+    /// With --check, a further broker that leaves too; repeat the flag or use commas for several
+    #[arg(long, value_name = "BROKER", value_parser = broker, value_delimiter = ',', requires = "check")]
+    #[arg(conflicts_with_all = ["cancel", "dry_run", "moves", "prefixes"])]
+    pub(crate) with: Vec<Endpoint>,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
     /// Print one JSON object per progress check; the last one has the result

@@ -14,7 +14,6 @@ mod role;
 mod roster;
 mod server;
 mod shutdown;
-mod space;
 
 use std::env;
 use std::pin::pin;
@@ -106,6 +105,7 @@ fn warn_of_image_variables(args: &AnnounceArgs) {
         ("FLOTA_ADVERTISE", "--advertise", args.advertise.is_some()),
         ("FLOTA_ANNOUNCE_TO", "--to", !args.to.is_empty()),
         ("FLOTA_METRICS", "--metrics", args.monitoring.metrics.is_some()),
+        ("FLOTA_DATA_VOLUME", "--data-volume", args.data_volume.is_some()),
         ("FLOTA_SELECTOR", "--selector", args.selector.is_some()),
     ] {
         if !is_given && variable(name).is_some() {

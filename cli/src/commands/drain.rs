@@ -3,11 +3,13 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Error, Left, LeftKind};
+use flota_core::driver::on_stop::explain;
+use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Error, Fit, Left, LeftKind};
 use flota_core::key::adopted_stream;
 use flota_core::op::{OpError, RejectReason};
 use flota_tokio::Endpoint;
 use serde::Serialize;
+use serde_json::json;
 
 use crate::args::DrainArgs;
 use crate::error::{End, Failure, Outcome};
@@ -48,6 +50,11 @@ pub(crate) async fn run(args: &DrainArgs) -> Outcome {
                 output::line(&format!("{address} {text}"))?;
             }
             return Ok(End::Done);
+        }
+        if args.check {
+            let fit = admin.drain_fit(address, &args.with).await.map_err(fail)?;
+            fleet.client.close(CLOSE).await?;
+            return print_fit(args, fit);
         }
         if args.dry_run {
             let preview = admin.preview_drain(address, &args.prefixes).await.map_err(fail)?;
@@ -107,11 +114,7 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
     let (mut moved, mut idle, mut before, mut last_line) = (0, 0, 0, String::new());
     loop {
         let begun = Instant::now();
-        let mut now = patiently(drain, || drain.look()).await.map_err(fail)?;
-        if now.is_empty() {
-            patiently(drain, || drain.copy_topic_settings()).await.map_err(fail)?;
-            now = patiently(drain, || drain.look()).await.map_err(fail)?;
-        }
+        let now = patiently(drain, || drain.look_and_finish()).await.map_err(fail)?;
         let (took, coverage, unrecognized) = (begun.elapsed(), admin.take_coverage(), drain.unrecognized_keys());
         let is_capped = is_capped(&now, &coverage);
         let moves = args.moves && !now.left.is_empty();
@@ -166,14 +169,6 @@ async fn patiently<T, F: Future<Output = Result<T, Error>>>(drain: &Drain, step:
     }
 }
 
-/// Describes an error of the drain of `source`. A target that is up can still be unfit, and a warning then gives the cause.
-pub(super) fn explain(error: &Error, source: &Endpoint) -> String {
-    match error {
-        Error::NoSuchBroker(target) if target != source => format!("broker {target} cannot take messages now"),
-        _ => error.to_string(),
-    }
-}
-
 fn is_outage(error: &Error) -> bool {
     use flota_core::reply::ErrorClass::{Busy, Loading, MasterDown, NoReplicas, ReadOnly};
     match error {
@@ -187,6 +182,21 @@ fn is_outage(error: &Error) -> bool {
 
 fn is_capped(now: &Drained, coverage: &Coverage) -> bool {
     now.left.iter().any(|left| coverage.lag_is_lower_bound(&left.topic, left.group.as_deref()))
+}
+
+fn print_fit(args: &DrainArgs, fit: Fit) -> Outcome {
+    let names: Vec<String> = [&args.address].into_iter().chain(&args.with).map(Endpoint::to_string).collect();
+    let verb = if fit.fits() { "fits" } else { "does not fit" };
+    let text = format!("the data of {} {verb}: {}", names.join(", "), fit.describe());
+    if args.json {
+        output::json(
+            &json!({"addresses": names, "fits": fit.fits(), "needed_bytes": fit.needed, "room_bytes": fit.room}),
+        )?;
+    } else if fit.fits() {
+        output::line(&text)?;
+    }
+    let hint = "let consumers catch up, raise maxmemory, or remove fewer brokers";
+    if fit.fits() { Ok(End::Done) } else { Err(Failure::new("no_room", text).hint(hint)) }
 }
 
 fn print_preview(args: &DrainArgs, preview: &DrainPreview, coverage: &Coverage) -> Result<(), Failure> {

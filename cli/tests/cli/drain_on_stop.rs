@@ -1,5 +1,8 @@
 //! Stopping an announcer: `--drain-on-stop`, the return to service, and the report of messages that stay.
 
+mod records;
+mod targets;
+
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::TcpStream;
@@ -52,6 +55,15 @@ impl Network {
         self.wait_for("withdrawn", server);
         said
     }
+}
+
+/// Starts an announcer and sends it SIGTERM. An unmarked server gets an old mark, so that the drain waits for no producer.
+fn start_drain(server: &Redis, targets: &[&Redis], limit: &str) -> Running {
+    server.ask(&["SET", MARK, "1", "NX"]);
+    let targets: Vec<String> = targets.iter().map(|target| target.address()).collect();
+    let announcer = Network::new().announce(server, &["--drain-on-stop", limit, "--broker", &targets.join(",")]);
+    announcer.signal("TERM");
+    announcer
 }
 
 fn on(server: &str, args: &[&str], input: &str) -> Said {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;
 
-use flota_core::driver::{Coverage, Drained, KeySpace, LeftKind};
+use flota_core::driver::on_stop::StopDrain;
+use flota_core::driver::{Coverage, DrainPreview, Drained, KeySpace, LeftKind};
 
 use crate::output::{count, total};
 
@@ -12,6 +13,7 @@ use crate::output::{count, total};
 pub(super) struct Contents {
     by_kind: BTreeMap<LeftKind, u64>,
     is_lower_bound: bool,
+    has_list_queues: bool,
     retained: u64,
     unrecognized: Vec<String>,
     /// The key spaces that the user may not read.
@@ -22,11 +24,37 @@ pub(super) struct Contents {
 impl Contents {
     pub(super) fn new() -> Self {
         let (unrecognized, denied, counted_at) = (Vec::new(), Vec::new(), Instant::now());
-        Self { by_kind: BTreeMap::new(), is_lower_bound: false, retained: 0, unrecognized, denied, counted_at }
+        Self {
+            by_kind: BTreeMap::new(),
+            is_lower_bound: false,
+            has_list_queues: false,
+            retained: 0,
+            unrecognized,
+            denied,
+            counted_at,
+        }
+    }
+
+    /// What the last round of a drain found.
+    pub(super) fn of(drain: &StopDrain) -> Self {
+        let mut contents = Self::new();
+        drain
+            .counts()
+            .for_each(|count| contents.add(&count.contents, &count.coverage, count.unrecognized_keys.clone()));
+        contents
+    }
+
+    pub(super) fn add_preview(&mut self, found: &DrainPreview, coverage: &Coverage) {
+        self.has_list_queues |= found.has_list_queues;
+        self.add(&found.contents, coverage, found.unrecognized_keys.clone());
+    }
+
+    pub(super) fn has_list_queues(&self) -> bool {
+        self.has_list_queues
     }
 
     /// Adds the contents of one key space.
-    pub(super) fn add(&mut self, space: &Drained, coverage: &Coverage, unrecognized: Vec<String>) {
+    fn add(&mut self, space: &Drained, coverage: &Coverage, unrecognized: Vec<String>) {
         for left in &space.left {
             let sum = self.by_kind.entry(left.kind).or_default();
             *sum = sum.saturating_add(left.messages);

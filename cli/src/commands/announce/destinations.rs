@@ -46,6 +46,10 @@ impl Destinations {
         self.port
     }
 
+    pub(super) fn pods(&self) -> Option<&kubernetes::Settings> {
+        self.pods.as_ref()
+    }
+
     pub(super) fn sends_datagrams(&self) -> bool {
         !self.listed.is_empty() || self.pods.is_some()
     }

@@ -9,6 +9,7 @@ mod outage;
 mod pods;
 mod problem;
 mod settings;
+mod volume;
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use self::outage::Outage;
 use self::pods::Pods;
 use self::problem::{Kind, Problem};
 pub(super) use self::settings::Settings;
+pub(super) use self::volume::Volume;
 use super::destinations::Source;
 use super::log;
 use crate::error::Failure;

@@ -3,6 +3,7 @@
 //! A server that has stopped cannot be asked how many messages it holds, so the last count is reported instead.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use flota_tokio::Endpoint;
@@ -34,7 +35,8 @@ impl Monitor {
     /// `name` is the announced address.
     pub(super) fn start(server: Arc<Server>, name: Endpoint, json: bool) -> Self {
         let resuming = tokio::spawn(return_to_service(server.clone(), name.clone(), json)).abort_handle();
-        let counter = Arc::new(Counter { server, name, last: watch::Sender::new(Count::None) });
+        let counter =
+            Arc::new(Counter { server, name, last: watch::Sender::new(Count::None), is_draining: false.into() });
         Self { counting: tokio::spawn(counter.clone().run()).abort_handle(), counter, resuming }
     }
 
@@ -45,8 +47,9 @@ impl Monitor {
         self.resuming = tokio::spawn(return_to_service(server.clone(), name.clone(), json)).abort_handle();
     }
 
-    /// Gives up returning the broker to service, because a new drain is about to start.
-    pub(super) fn keep_drain_marks(&self) {
+    /// Gives up returning the broker to service, and counts less often, because a new drain is about to start.
+    pub(super) fn yield_to_drain(&self) {
+        self.counter.is_draining.store(true, Ordering::Relaxed);
         self.resuming.abort();
     }
 
@@ -80,6 +83,7 @@ struct Counter {
     server: Arc<Server>,
     name: Endpoint,
     last: watch::Sender<Count>,
+    is_draining: AtomicBool,
 }
 
 impl Counter {
@@ -102,6 +106,8 @@ impl Counter {
                 if timeout(RETRY, self.server.until_ready(true)).await.is_err() {
                     self.report(&self.server.why_unavailable());
                 }
+            } else if self.is_draining.load(Ordering::Relaxed) {
+                sleep(by_size.saturating_sub(pause)).await;
             }
         }
     }

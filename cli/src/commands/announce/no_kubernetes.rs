@@ -17,6 +17,22 @@ impl Settings {
     }
 }
 
+pub(super) enum Volume {}
+
+impl Volume {
+    pub(super) fn start(settings: &Settings, _: &str) -> Result<Self, Failure> {
+        match *settings {}
+    }
+
+    pub(super) fn check_restart(&self) -> std::future::Ready<Result<(), String>> {
+        match *self {}
+    }
+
+    pub(super) fn record(&self, _: bool, _: &str, _: bool) -> std::future::Ready<()> {
+        match *self {}
+    }
+}
+
 pub(super) fn follow(settings: &Settings, _: Source, _: bool) -> std::future::Pending<Failure> {
     match *settings {}
 }

@@ -82,16 +82,12 @@ impl Peers {
         options
     }
 
-    /// Fails if there are other brokers but none of them answers. One of them may know a group that has yet to read this
+    /// Whether there are other brokers but none of them answers. One of them may know a group that has yet to read this
     /// broker's messages.
-    pub(super) fn check_none_is_silent(&self) -> Result<(), String> {
+    pub(super) fn are_silent(&self) -> bool {
         let fleet = self.client.fleet();
         let others = || fleet.iter().filter(|broker| !self.own.contains(&broker.address) && !broker.leaving);
-        if others().next().is_some() && !others().any(|broker| broker.ready) {
-            Err(self.explain_absence())
-        } else {
-            Ok(())
-        }
+        others().next().is_some() && !others().any(|broker| broker.ready)
     }
 
     /// Whether the server at `address` answers as a primary.

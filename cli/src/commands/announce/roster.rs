@@ -84,6 +84,10 @@ impl Roster {
         let mut entries = self.writer.entries();
         for (_, entry) in &mut entries {
             (entry.counted_ms, entry.interval) = (entry.counted_ms + 1, Duration::ZERO);
+            if ending == Ending::Drained {
+                (entry.unprocessed, entry.contents) = (0, String::new());
+                entry.counted_ms = entry.counted_ms.max(wall_ms());
+            }
             entry.state = match ending {
                 Ending::Drained => RosterState::Drained,
                 _ if entry.state == RosterState::Drained => RosterState::Drained,

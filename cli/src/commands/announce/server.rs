@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use flota_core::driver::on_stop::PRODUCERS_NOTICE;
 use flota_core::driver::{Drained, Error, KeySpace};
 use flota_core::key;
 use flota_core::op::OpError;
-use flota_core::reply::{ErrorClass, Info};
+use flota_core::reply::{ErrorClass, Info, Reply};
 use flota_tokio::{BrokerInfo, BrokerUrl, Client, Command, Endpoint, Options, RosterEntry};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use super::contents::Contents;
-use super::drain::PRODUCERS_NOTICE;
 use super::role::Replica;
 use super::roster::{self, Entries};
 use crate::error::Failure;
@@ -94,7 +94,7 @@ impl Server {
             let admin = client.admin();
             match admin.broker_contents(self.address()).await {
                 Ok(found) => {
-                    contents.add(&found.contents, &admin.take_coverage(), found.unrecognized_keys);
+                    contents.add_preview(&found, &admin.take_coverage());
                     // Discovered brokers always use database 0.
                     if space.database == Some(0) {
                         let entry = roster_entry(&client, &found.contents, counted_ms).await;
@@ -111,9 +111,14 @@ impl Server {
 
     /// The number of keys in all databases. `None` if `INFO` is denied.
     pub(super) async fn keys(&self) -> Option<u32> {
-        let server = self.own.fleet().first()?.id;
-        let info = self.own.command(server, Command::Raw(["INFO".into(), "keyspace".into()].into())).await.ok()?;
+        let info = self.info("keyspace").await?;
         Some(total(Info::of(&info)?.databases().map(|(_, keys)| keys)).try_into().unwrap_or(u32::MAX))
+    }
+
+    /// A section of `INFO`, if the server is available and allows the command.
+    pub(super) async fn info(&self, section: &'static str) -> Option<Reply> {
+        let server = self.own.fleet().first()?.id;
+        self.own.command(server, Command::Raw(["INFO".into(), section.into()].into())).await.ok()
     }
 
     pub(super) fn roster_entries(&self) -> watch::Receiver<Entries> {

@@ -1,15 +1,17 @@
 //! How an announcer ends: it drains the broker if it was asked to, withdraws it, and reports the messages that stay.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use flota_core::config::Announce;
+use flota_core::driver::on_stop::{FORGOTTEN, PRODUCERS_NOTICE, StopDrain, Verdict};
 use flota_tokio::{Client, Endpoint, Options};
 use tokio::time::{sleep, timeout};
 
 use super::contents::Contents;
 use super::destinations::Destinations;
-use super::drain::{Drainer, PRODUCERS_NOTICE};
+use super::drain::Drainer;
+use super::kubernetes::Volume;
 use super::monitor::Monitor;
 use super::peers::Peers;
 use super::role::Replica;
@@ -23,8 +25,6 @@ use crate::signal::Signals;
 
 /// The time limit of the final count.
 const COUNT: Duration = Duration::from_millis(2_500);
-/// The time after `down` at which services have stopped sending, and other drains have stopped moving messages here.
-const FORGOTTEN: Duration = Duration::from_secs(2);
 /// The most unrecognized keys that a warning names.
 const NAMED: usize = 10;
 
@@ -34,6 +34,7 @@ pub(super) struct Shutdown {
     /// The other brokers and the time limit, with `--drain-on-stop`.
     drain: Option<(Peers, Duration)>,
     roster: Option<Roster>,
+    volume: Option<Volume>,
     /// The announced address, by which operators know the broker.
     name: Endpoint,
     interval: Duration,
@@ -69,7 +70,12 @@ impl Shutdown {
         let roster = fleet.map(|fleet| Roster::start(fleet, &server, what));
         let (name, json) = (what.advertise.clone(), args.json);
         let monitor = Monitor::start(server.clone(), name.clone(), json);
-        Ok(Self { server, monitor, drain, roster, name, interval: what.interval, json })
+        if args.monitoring.metrics.is_some() {
+            drop(tokio::spawn(super::metrics::follow_memory(server.clone())));
+        }
+        let volume =
+            to.pods().zip(args.data_volume.as_deref()).map(|(pods, name)| Volume::start(pods, name)).transpose()?;
+        Ok(Self { server, monitor, drain, roster, volume, name, interval: what.interval, json })
     }
 
     /// Ends a drain that the server has inherited from its former primary.
@@ -81,24 +87,57 @@ impl Shutdown {
     pub(super) async fn run(self, end: End, client: Client, signals: &mut Signals) -> Outcome {
         // The announcer's view can be a second old, and a promotion in that second must not skip the drain.
         let replica = if Replica::of(&client.fleet()).is_some() { self.server.as_replica().await } else { None };
-        let mut announcer = Announcer { client: Some(client), withdrawn_at: None };
+        let mut announcer = Announcer { client: Some(client) };
         if let Some(replica) = replica {
             announcer.withdraw().await;
             return self.stop_replica(end, &replica).await;
         }
-        if let (End::Done, Some((peers, limit))) = (end, &self.drain) {
-            self.monitor.keep_drain_marks();
-            // A supervisor may repeat SIGTERM, so only SIGINT cuts the drain short.
-            let interrupted = async { while signals.next().await != End::Interrupted {} };
-            tokio::select! {
-                outcome = self.drain(peers, *limit, &mut announcer) => return outcome,
-                () = interrupted => {}
-            }
-            self.stop(&mut announcer).await;
-            return Ok(End::Interrupted);
+        if end == End::Done && self.is_restart().await {
+            self.restart(&mut announcer).await;
+            return Ok(end);
         }
-        self.stop(&mut announcer).await;
-        Ok(end)
+        let (End::Done, Some((peers, limit))) = (end, &self.drain) else {
+            self.stop(&mut announcer).await;
+            return Ok(end);
+        };
+        self.monitor.yield_to_drain();
+        // A supervisor may repeat SIGTERM, so only SIGINT cuts the drain short.
+        let interrupted = async { while signals.next().await != End::Interrupted {} };
+        let result = tokio::select! {
+            result = self.drain(peers, *limit, &mut announcer) => result,
+            () = interrupted => {
+                self.stop(&mut announcer).await;
+                return Ok(End::Interrupted);
+            }
+        };
+        self.finish_roster(if result.is_ok() { Ending::Drained } else { Ending::Uncounted }).await;
+        if let Some(volume) = &self.volume {
+            let text = result.as_ref().map_or_else(Failure::in_one_line, String::clone);
+            volume.record(result.is_ok(), &text, result.is_err()).await;
+        }
+        log(&format!("{}: the server can be stopped", result?), self.json);
+        Ok(End::Done)
+    }
+
+    async fn is_restart(&self) -> bool {
+        let Some(volume) = &self.volume else { return false };
+        let report = |doubt: &String| log(&format!("the pod may not return to its volume: {doubt}"), self.json);
+        volume.check_restart().await.inspect_err(report).is_ok()
+    }
+
+    /// Leaves the messages on the broker, which will be back with them.
+    async fn restart(&self, announcer: &mut Announcer) {
+        let contents = self.count().await;
+        // After a `down`, `@imqueue` version 2 would delete its queues while the server still runs.
+        if contents.as_ref().is_ok_and(|contents| !contents.has_list_queues()) {
+            announcer.withdraw().await;
+            sleep(FORGOTTEN).await;
+        } else {
+            announcer.vanish();
+        }
+        self.finish_roster(Ending::Uncounted).await;
+        let kept = contents.map_or("its messages".into(), |contents| contents.to_string());
+        log(&format!("{} restarts with its volume and keeps {kept}, so it is not drained", self.name), self.json);
     }
 
     /// A replica has no messages of its own, so it is neither drained nor counted.
@@ -120,6 +159,10 @@ impl Shutdown {
         // The server may have received the same signal, so the count does not wait for the announcements.
         let (contents, ()) = tokio::join!(self.count(), announcer.withdraw());
         self.finish_roster(if contents.is_ok() { Ending::Counted } else { Ending::Uncounted }).await;
+        if let Some(volume) = &self.volume {
+            let held = contents.as_ref().map_or("an unknown number of messages".into(), Contents::to_string);
+            volume.record(false, &format!("{} stopped without a drain, with {held}", self.name), false).await;
+        }
         match contents {
             Ok(contents) if contents.is_empty() => tracing::info!("{} stops with no messages", self.name),
             Ok(contents) => tracing::warn!(
@@ -131,40 +174,46 @@ impl Shutdown {
         }
     }
 
-    async fn drain(&self, peers: &Peers, limit: Duration, announcer: &mut Announcer) -> Outcome {
-        let (name, log) = (&self.name, |line: &str| log(line, self.json));
-        log(&format!("draining {name} for up to {limit:?}"));
+    /// Succeeds, with a description, if the broker's disk may be deleted.
+    async fn drain(&self, peers: &Peers, limit: Duration, announcer: &mut Announcer) -> Result<String, Failure> {
+        let name = &self.name;
+        log(&format!("draining {name} for up to {limit:?}"), self.json);
         super::metrics::set_draining(true);
         self.roster.iter().for_each(|roster| roster.start_stopping(limit));
-        let mut drainer = Drainer::new(&self.server, peers, limit, self.interval);
-        let result = timeout(limit, drainer.run(announcer, log)).await;
-        let at_least = if result.is_err() && drainer.moved() > 0 { "at least " } else { "" };
-        let moved = format!("{at_least}{}", count(drainer.moved(), "message"));
-        let late = format!("the drain did not finish in {limit:?}, so allow more time with --drain-on-stop");
-        let reason = result.map_or_else(|_| Some(drainer.last_error().map_or(late, String::from)), Result::err);
-        let doubt = reason.as_ref().and_then(|_| drainer.doubt());
-        announcer.withdraw().await;
-        sleep(announcer.time_until_forgotten()).await;
-        let failure = match self.count().await {
+        let mut drain = StopDrain::new(self.server.address().clone(), limit, self.interval);
+        let mut host = Drainer::new(&self.server, peers, announcer, self.json);
+        let is_late = timeout(limit, drain.run(&mut host)).await.is_err();
+        let at_least = if is_late && drain.moved() > 0 { "at least " } else { "" };
+        let moved = format!("{at_least}{}", count(drain.moved(), "message"));
+        let late = || format!("the drain did not finish in {limit:?}, so allow more time with --drain-on-stop");
+        let (reason, are_peers_silent) = (host.explain(&drain).or_else(|| is_late.then(late)), peers.are_silent());
+        let verdict = drain.finish(&mut host).await;
+        let doubt = match verdict {
+            Verdict::Keep(doubt) => Some(doubt),
+            Verdict::IfEmptyAndLast if are_peers_silent => {
+                Some("its groups could not be compared with those of another broker")
+            }
+            _ => None,
+        };
+        // The last round of a drain that has ended by itself has counted, without a time limit.
+        let has_counted = verdict == Verdict::Empty || (verdict == Verdict::IfEmptyAndLast && !is_late);
+        let counted = Some(Contents::of(&drain)).filter(|contents| has_counted && contents.is_empty());
+        let message = match if let Some(contents) = counted { Ok(contents) } else { self.count().await } {
             Ok(contents) if contents.is_empty() => {
                 self.warn_of_other_data(&contents);
-                doubt.map(|doubt| format!("{name} is empty, but {doubt}"))
+                let Some(doubt) = doubt else { return Ok(format!("{name} is empty ({moved} moved)")) };
+                format!("{name} is empty, but {doubt}")
             }
-            Ok(contents) => Some(format!("{name} stops with {contents}")),
-            // The drain has just found the broker empty, without a time limit on that count.
-            Err(_) if reason.is_none() => None,
+            Ok(contents) => format!("{name} stops with {contents}"),
             Err(error) => {
                 self.monitor.report_last_count(&error);
-                Some(format!("cannot confirm that {name} is empty"))
+                format!("cannot confirm that {name} is empty")
             }
         };
-        self.finish_roster(if failure.is_none() { Ending::Drained } else { Ending::Uncounted }).await;
-        let Some(failure) = failure.map(|message| Failure::new("not_empty", message)) else {
-            log(&format!("{name} is empty ({moved} moved): the server can be stopped"));
-            return Ok(End::Done);
-        };
-        let failure = reason.into_iter().fold(failure, Failure::detail).detail(format!("{moved} moved"));
-        Err(failure.hint("keep the broker's data: its messages are delivered when it is started again"))
+        let failure = reason.into_iter().fold(Failure::new("not_empty", message), Failure::detail);
+        Err(failure
+            .detail(format!("{moved} moved"))
+            .hint("keep the broker's data: its messages are delivered when it is started again"))
     }
 
     async fn finish_roster(&self, ending: Ending) {
@@ -197,26 +246,20 @@ impl Shutdown {
 /// The client that announces the broker, until it is withdrawn.
 pub(super) struct Announcer {
     client: Option<Client>,
-    withdrawn_at: Option<Instant>,
 }
 
 impl Announcer {
     /// Announces `down`. Later calls do nothing.
     pub(super) async fn withdraw(&mut self) {
-        if let Some(client) = self.client.take() {
-            self.withdrawn_at = Some(Instant::now());
-            if let Err(error) = client.close(CLOSE).await {
-                tracing::warn!("cannot announce `down`: {error}; the broker will expire instead");
-            }
+        if let Some(client) = self.client.take()
+            && let Err(error) = client.close(CLOSE).await
+        {
+            tracing::warn!("cannot announce `down`: {error}; the broker will expire instead");
         }
     }
 
-    /// Whether services have had time to act on the `down`.
-    pub(super) fn is_forgotten(&self) -> bool {
-        self.time_until_forgotten().is_zero()
-    }
-
-    fn time_until_forgotten(&self) -> Duration {
-        self.withdrawn_at.map_or(FORGOTTEN, |at| FORGOTTEN.saturating_sub(at.elapsed()))
+    /// Lets the process end without a `down`.
+    fn vanish(&mut self) {
+        std::mem::forget(self.client.take());
     }
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use futures_util::io::{AsyncBufRead, AsyncBufReadExt};
 use kube::config::KubeConfigOptions;
-use kube::core::params::{GetParams, ListParams, WatchParams};
+use kube::core::params::{GetParams, ListParams, Patch, PatchParams, PostParams, WatchParams};
 use kube::core::{Request, Status};
 use kube::{Client, Config};
 use serde::Deserialize;
+use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -115,8 +116,39 @@ impl Api {
         })
     }
 
+    /// Reads one pod by listing it, which needs no further permission.
+    pub(super) async fn pod(&self, name: &str) -> Result<Option<Value>, Problem> {
+        let request = self.pods().list(&ListParams::default().fields(&format!("metadata.name={name}")));
+        let list = self.object(self.client.request_text(request.map_err(kube::Error::BuildRequest)?)).await?;
+        Ok(list["items"].get(0).cloned())
+    }
+
+    pub(super) async fn read(&self, group: &str, kind: &str, name: &str) -> Result<Value, Problem> {
+        let request = self.resource(group, kind).get(name, &GetParams::default());
+        self.object(self.client.request_text(request.map_err(kube::Error::BuildRequest)?)).await
+    }
+
+    /// Applies a JSON merge patch to an object of the core group.
+    pub(super) async fn patch(&self, kind: &str, name: &str, patch: &Value) -> Result<Value, Problem> {
+        let request = self.resource("api/v1", kind).patch(name, &PatchParams::default(), &Patch::Merge(patch));
+        self.object(self.client.request_text(request.map_err(kube::Error::BuildRequest)?)).await
+    }
+
+    pub(super) async fn create(&self, kind: &str, object: &Value) -> Result<Value, Problem> {
+        let request = self.resource("api/v1", kind).create(&PostParams::default(), object.to_string().into());
+        self.object(self.client.request_text(request.map_err(kube::Error::BuildRequest)?)).await
+    }
+
+    async fn object(&self, answer: impl Future<Output = kube::Result<String>>) -> Result<Value, Problem> {
+        within(self.settings.timeout, async { parse(answer.await?.as_bytes()) }).await
+    }
+
     fn pods(&self) -> Request {
-        Request::new(format!("/api/v1/namespaces/{}/pods", self.settings.namespace))
+        self.resource("api/v1", "pods")
+    }
+
+    fn resource(&self, group: &str, kind: &str) -> Request {
+        Request::new(format!("/{group}/namespaces/{}/{kind}", self.settings.namespace))
     }
 }
 

@@ -26,6 +26,10 @@
 - name: FLOTA_BOOTSTRAP
   value: {{ include "flota.bootstrap" . | quote }}
 {{- end }}
+{{- if and .Values.persistence.enabled (include "flota.bootstrapSource" .) }}
+- name: FLOTA_DATA_VOLUME
+  value: data
+{{- end }}
 - name: REDIS_BROADCAST_NAME
   value: {{ .Values.discovery.name | quote }}
 - name: REDIS_BROADCAST_PORT

@@ -2,7 +2,7 @@
 {{- define "flota.pod" -}}
 {{- $metricsPort := include "flota.metricsPort" . -}}
 metadata:
-  # The chart's version is left out, because a change here restarts and drains every broker.
+  # The chart's version is left out, because a change here restarts every broker.
   labels:
     {{- include "flota.selectorLabels" . | nindent 4 }}
     {{- include "flota.fleetLabel" . | nindent 4 }}
@@ -79,7 +79,12 @@ spec:
         exec:
           command: [/usr/local/bin/entrypoint.sh, {{ $check }}]
         {{- end }}
-        {{- with index $.Values $probe }}
+        {{- $timing := deepCopy (index $.Values $probe | default dict) }}
+        {{- /* A frozen broker cannot drain, and would otherwise get the pod's whole grace period. */}}
+        {{- if and (eq $probe "livenessProbe") (include "flota.bootstrapSource" $) }}
+        {{- $timing = merge $timing (dict "terminationGracePeriodSeconds" 10) }}
+        {{- end }}
+        {{- with $timing }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
       {{- end }}

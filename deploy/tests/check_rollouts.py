@@ -62,7 +62,8 @@ class RolloutTest(ChartTestCase):
         self.install(NEW_POD | {"replicaCount": 1})
         self.upgrade({"replicaCount": 3})
         self.assertEqual(self.kubelet.settle(), [[0]])
-        self.cluster.helm("rollback", "flota", "--namespace", self.namespace)
+        # No hook can run without a kubelet.
+        self.cluster.helm("rollback", "flota", "--no-hooks", "--namespace", self.namespace)
         self.assertEqual(self.kubelet.settle(), [[2], [1], [0]])
 
     def test_rendered_manifests_stop_one_broker_at_a_time(self):
@@ -150,6 +151,13 @@ class RolloutTest(ChartTestCase):
             env = self.get("statefulset/flota")["spec"]["template"]["spec"]["containers"][0]["env"]
             self.assertEqual([it["value"] for it in env if it["name"] == "FLOTA_BOOTSTRAP"], expected)
             self.assertEqual("name: FLOTA_BOOTSTRAP" in notes, bool(expected), notes)
+
+    def test_a_pinned_image_of_the_latest_release_keeps_its_pods(self):
+        self.install({"image": {"tag": "0.1.0"}, "autoscaling": {"enabled": True}}, self.extract_chart(LATEST_RELEASE))
+        before = self.get("statefulset/flota")["spec"]["template"]
+        for flag in ("--reuse-values", "--reset-then-reuse-values"):
+            self.assertRegex(self.upgrade({}, flag), "(?s)cannot check that a scale-in fits.*does not shrink")
+            self.assertEqual(self.get("statefulset/flota")["spec"]["template"], before)
 
     def test_a_released_fleet_refuses_upgrades_that_would_stop_brokers_together(self):
         note = {"podAnnotations": {"note": "a"}}

@@ -89,6 +89,8 @@ REFUSED = [
     ({"autoscaling": ON | {"minReplicas": 9}}, "raise the maximum"),
     ({"autoscaling": ON | {"targetCPU": 80}}, "write it like 600m"),
     ({"autoscaling": ON, "drain": {"timeoutSeconds": 1771}}, "use at most 1770"),
+    ({"autoscaling": ON | {"memory": ON}, "metrics": OFF}, "set metrics.enabled=true"),
+    ({"autoscaling": {"memory": {"targetPercent": 80}}}, "/autoscaling/memory/targetPercent"),
     ({"tls": {"existingSecret": "mine"}}, "set tls.enabled=true"),
     ({"tls": ON | {"existingSecret": "mine"}}, "needs tls.serverName"),
     ({"serviceAccount": {"create": False}}, "set serviceAccount.name"),
@@ -248,19 +250,39 @@ class ChartTest(ChartTestCase):
         addresses = [env[name] for name in ("FLOTA_LISTEN", "FLOTA_DISCOVER", "FLOTA_ADVERTISE")]
         self.assertEqual(addresses, ["[::]:6379", "[::]:63000", "[$(POD_IP)]"])
 
-    def test_the_role_grants_only_list_and_watch_on_pods(self):
+    def test_the_role_grants_only_what_the_announcer_uses(self):
         def rules(account, namespace):
             user = f"--as=system:serviceaccount:{self.namespace}:{account}"
             table = self.cluster.kubectl("auth", "can-i", "--list", "--no-headers", user, "--namespace", namespace)
             return {" ".join(line.split()) for line in table.splitlines()}
 
+        own = {f"persistentvolumeclaims [] [data-flota-{number}] [get patch]" for number in range(64)}
+        own |= {"statefulsets.apps [] [flota] [get]", "events [] [] [create]"}
         for watch, verbs in [("true", "list watch"), ("false", "list")]:
             with self.subTest(verbs):
                 self.kubectl("delete", "secret", "--all")
                 self.cluster.install_chart(self.namespace, f"--set=rbac.watch={watch}")
                 granted = rules("flota", self.namespace) - rules("default", self.namespace)
-                self.assertEqual(granted, {f"pods [] [] [{verbs}]"})
+                self.assertEqual(granted, own | {f"pods [] [] [{verbs}]"})
                 self.assertEqual(rules("flota", "default"), rules("default", "default"))
+
+    def test_the_autoscaler_shrinks_only_if_it_follows_memory_or_on_request(self):
+        for values, policy, targets in [
+            ({}, "Disabled", []),
+            ({"scaleDownWithoutMemory": True}, "Max", []),
+            ({"memory": ON}, "Max", [str(256 << 20)]),
+        ]:
+            scaler = one(self.render({"autoscaling": ON | values}), "HorizontalPodAutoscaler")["spec"]
+            self.assertEqual(scaler["behavior"]["scaleDown"]["selectPolicy"], policy)
+            self.assertEqual([metric["pods"]["target"]["averageValue"] for metric in scaler["metrics"][1:]], targets)
+
+    def test_the_scale_in_hook_is_rendered_on_request_and_may_reach_the_brokers(self):
+        self.assertEqual(every(self.render(), "Job"), [])
+        for values in (OPTIONS["policies"] | OPTIONS["pod settings"], {"auth": OFF, "signing": OFF}):
+            objects = self.render(values | {"drain": {"checkScaleIn": "always"}})
+            hook = one(objects, "Job")["spec"]["template"]["metadata"]["labels"]
+            self.assertTrue(allowed(objects, hook, broker_pod(objects)["metadata"]["labels"], "TCP", 6379))
+            self.assertFalse(selects(one(objects, "StatefulSet")["spec"]["selector"], hook))
 
     def test_policies_allow_the_fleet_and_leave_other_traffic_as_chosen(self):
         for values in ({}, {"networkPolicy": {"egress": ON}}):

@@ -26,6 +26,8 @@ replicaCount: 3
 # Kubernetes 1.33 ignores minReadySeconds with Parallel, so from the next change to the pods their readiness probe must
 # pass for 15 s instead.
 # `helm template` and Argo CD cannot read the running policy, so set it here for a fleet that has Parallel.
+# To change the policy, or to roll back to another, first run `kubectl delete statefulset NAME --cascade=orphan`, which
+# stops no broker. With `helm template` or Argo CD, use a fixed replicaCount meanwhile, or the fleet shrinks to one broker.
 podManagementPolicy: ""
 
 # The TCP port of each broker, with or without TLS.
@@ -62,11 +64,21 @@ discovery:
   extraTargets: []
 
 drain:
-  # A stopping broker first moves its messages to the other brokers. Without this they stay on its volume.
+  # A broker that is removed or evicted first moves its messages to the other brokers. Without this they stay on its volume.
+  # A restart drains too without persistence, with persistence.whenScaled=Delete, or if the Kubernetes API does not answer.
   enabled: true
   # The time limit of the drain. The pod's termination grace period is 30 s longer.
   # A broker takes from about 25 s up to that period to stop.
   timeoutSeconds: 120
+  # The hook NAME-scale-in refuses a scale-in that would fill the remaining brokers above 80% of maxmemory, or that
+  # removes a broker which it cannot read. Helm's --no-hooks skips it once.
+  #   auto    It runs before a `helm upgrade` that removes brokers, and before a `helm rollback`.
+  #   always  It runs before every upgrade, and `helm template` prints it. For Argo CD; not for `kubectl apply`.
+  #   never   It does not run.
+  # In a rollback and with Argo CD, it sees only brokers whose pods have an address, and not a change of maxmemory.
+  # Nothing is checked with drain.enabled=false, replicaCount=0 or an image of 0.1.0, or in a rollback to the chart 0.1.0
+  # or to a revision that leaves the size to the autoscaler.
+  checkScaleIn: auto
 
 persistence:
   # If false, the data is in an emptyDir: it survives a restart of the container, but not the deletion of the pod.
@@ -156,7 +168,9 @@ serviceAccount:
   annotations: {}
 
 rbac:
-  # Create a Role that lets brokers list and watch the pods of their namespace.
+  # Create a Role that lets brokers list and watch the pods of their namespace. With persistence, they may also get their
+  # StatefulSet, get and patch its claims, and create events. If your own Role lacks these, every restart drains, and no
+  # claim gets the label flota/state.
   create: true
   # If false, the Role grants only list. Brokers then poll, so new pods hear them later.
   watch: true
@@ -231,15 +245,25 @@ podDisruptionBudget:
   maxUnavailable: 1
 
 # A HorizontalPodAutoscaler, which needs the cluster's metrics server.
-# A fleet keeps its size when `helm upgrade` adds it.
+# A fleet keeps its size when `helm upgrade` adds it. With `helm template` or Argo CD, it shrinks towards one broker until
+# the autoscaler acts. To prevent that, use server-side apply, and first give the current size a second owner:
+#   echo '{"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "flota"}, "spec": {"replicas": 3}}' |
+#     kubectl apply --server-side --field-manager=handover -f -
 autoscaling:
   enabled: false
   minReplicas: 2
   maxReplicas: 8
   # The average CPU use of a broker to aim for. A server runs commands on one core, so stay well below 1000m.
-  # Memory is a poor signal: a new broker takes over no stored messages, and a server returns freed memory slowly.
   targetCPU: 600m
-  # More entries for the autoscaler's spec.metrics, such as one for the servers' used_memory.
+  # Also follow the servers' used memory. This needs a metrics adapter: see deploy/monitoring/prometheus-adapter.yaml.
+  memory:
+    enabled: false
+    # The average share of maxmemory to aim for, from 10 to 70. A new broker takes over no stored messages, so the older
+    # brokers stay above the average.
+    targetPercent: 50
+  # Without memory.enabled, the fleet never shrinks. Set this if minReplicas or extraMetrics covers your largest backlog.
+  scaleDownWithoutMemory: false
+  # More entries for the autoscaler's spec.metrics.
   extraMetrics: []
   # The load must stay low for this long before a broker is removed.
   # Brokers are removed one at a time, at least 5 minutes or one termination grace period apart.
@@ -254,6 +278,7 @@ readinessProbe:
   periodSeconds: 5
   timeoutSeconds: 5
   failureThreshold: 3
+# A broker that fails this probe is killed 10 s later, unless you add terminationGracePeriodSeconds.
 livenessProbe:
   periodSeconds: 20
   timeoutSeconds: 10

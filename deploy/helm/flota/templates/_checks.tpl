@@ -58,6 +58,9 @@
 {{- if gt (int .Values.autoscaling.minReplicas) (int .Values.autoscaling.maxReplicas) -}}
 {{- fail (printf "autoscaling.minReplicas=%v is more than autoscaling.maxReplicas=%v: raise the maximum" .Values.autoscaling.minReplicas .Values.autoscaling.maxReplicas) -}}
 {{- end -}}
+{{- if and (include "flota.memoryTarget" .) (not (include "flota.metricsPort" .)) -}}
+{{- fail "autoscaling.memory needs the brokers' metrics: set metrics.enabled=true" -}}
+{{- end -}}
 {{- $cpu := toString .Values.autoscaling.targetCPU -}}
 {{- if not (regexMatch "^([1-9][0-9]{0,2}m|0\\.[0-9]*[1-9][0-9]*)$" $cpu) -}}
 {{- fail (printf "autoscaling.targetCPU=%s must be a part of the one core that a server uses, not a percentage: write it like 600m" $cpu) -}}

@@ -24,7 +24,8 @@ Gives JSON: `set` is the StatefulSet or {}, `brokers` describes its pods, `size`
       {{- if and (eq .type "Ready") (eq .status "True") }}{{ $ready = not $stopping }}{{ end -}}
     {{- end -}}
     {{- $outdated := ne (get $labels "controller-revision-hash") (dig "status" "updateRevision" "" $set) -}}
-    {{- $brokers = append $brokers (dict "name" .metadata.name "ordinal" $ordinal "ready" $ready "stopping" $stopping "outdated" $outdated) -}}
+    {{- $running := and (eq .status.phase "Running") (hasKey .status "podIP") -}}
+    {{- $brokers = append $brokers (dict "name" .metadata.name "ordinal" $ordinal "running" $running "ready" $ready "stopping" $stopping "outdated" $outdated) -}}
     {{- /* After `kubectl delete --cascade=orphan`, only the pods show the size. */ -}}
     {{- if not $stopping }}{{ $size = add1 $ordinal | max $size }}{{ end -}}
     {{- $containers = $containers | default .spec.containers -}}
@@ -34,8 +35,29 @@ Gives JSON: `set` is the StatefulSet or {}, `brokers` describes its pods, `size`
 {{- end -}}
 
 {{/*
+Takes (list ROOT SIZE), and gives JSON: the ordinals that a scale-in to SIZE removes and that may hold messages. Brokers
+that never started are left out, so that a failed scale-out can be undone.
+*/}}
+{{- define "flota.leaving" -}}
+{{- $root := first . -}}
+{{- $size := last . -}}
+{{- $fleet := include "flota.fleet" $root | fromJson -}}
+{{- $leaving := list -}}
+{{- if lt $size (int $fleet.size) -}}
+  {{- range $fleet.brokers -}}
+    {{- if and .running (ge (int .ordinal) $size) }}{{ $leaving = append $leaving (int .ordinal) }}{{ end -}}
+  {{- end -}}
+  {{- range untilStep $size (int $fleet.size) 1 -}}
+    {{- $claim := lookup "v1" "PersistentVolumeClaim" $root.Release.Namespace (printf "data-%s-%d" (include "flota.name" $root) .) -}}
+    {{- if ne (dig "metadata" "labels" "flota/state" "drained" $claim) "drained" }}{{ $leaving = append $leaving . }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- uniq $leaving | toJson -}}
+{{- end -}}
+
+{{/*
 Who gives the brokers FLOTA_BOOTSTRAP: "chart", "extraEnv" or nothing. A running fleet gets it with its next image, because
-the variable would restart every broker, and an image of 0.1.0 ignores it.
+the variable would restart every broker, and an image of 0.1.0 ignores it. The pod's other additions since 0.1.0 come with it.
 */}}
 {{- define "flota.bootstrapSource" -}}
 {{- $source := "chart" -}}

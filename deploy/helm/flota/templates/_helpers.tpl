@@ -66,6 +66,11 @@ labels:
 {{- with .Values.metrics }}{{ if .enabled }}{{ int .port }}{{ end }}{{ end -}}
 {{- end -}}
 
+{{/* The percentage of maxmemory that the autoscaler aims for, or nothing. Older releases have no `autoscaling.memory`. */}}
+{{- define "flota.memoryTarget" -}}
+{{- with .Values.autoscaling.memory }}{{ if .enabled }}{{ .targetPercent | default 50 }}{{ end }}{{ end -}}
+{{- end -}}
+
 {{- define "flota.image" -}}
 {{- with .Values.image -}}
 {{- if .digest -}}
@@ -81,7 +86,7 @@ labels:
 {{ if kindIs "string" . }}{{ . }}{{ else }}{{ int64 . }}{{ end }}
 {{- end -}}
 
-{{/* The announcer exits at most 5 s after the drain's time limit. The server then syncs its append-only file. */}}
+{{/* The announcer exits at most 12 s after the drain's time limit. The server then syncs its append-only file. */}}
 {{- define "flota.gracePeriod" -}}
 {{ add 30 (ternary (int .Values.drain.timeoutSeconds) 0 .Values.drain.enabled) }}
 {{- end -}}

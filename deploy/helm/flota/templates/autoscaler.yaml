@@ -18,6 +18,16 @@ spec:
         target:
           type: AverageValue
           averageValue: {{ .Values.autoscaling.targetCPU | quote }}
+    {{- with include "flota.memoryTarget" . }}
+    # The metric that asks for most brokers wins, and the autoscaler removes none while a metric is unavailable.
+    - type: Pods
+      pods:
+        metric:
+          name: flota_announcer_used_memory_bytes
+        target:
+          type: AverageValue
+          averageValue: {{ div (mul (include "flota.maxmemory" $) .) 100 | quote }}
+    {{- end }}
     {{- with .Values.autoscaling.extraMetrics }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -29,6 +39,8 @@ spec:
         - {type: Pods, value: 2, periodSeconds: 60}
     # One broker has stopped before the next one starts to drain.
     scaleDown:
+      {{- /* A fleet whose consumers have stopped uses little CPU, however large its backlog is. */}}
+      selectPolicy: {{ if or (include "flota.memoryTarget" .) .Values.autoscaling.scaleDownWithoutMemory }}Max{{ else }}Disabled{{ end }}
       stabilizationWindowSeconds: {{ .Values.autoscaling.scaleDownAfterSeconds }}
       policies:
         - {type: Pods, value: 1, periodSeconds: {{ include "flota.gracePeriod" . | int | max 300 }}}

@@ -86,7 +86,7 @@ labels:
 {{ if kindIs "string" . }}{{ . }}{{ else }}{{ int64 . }}{{ end }}
 {{- end -}}
 
-{{/* The announcer exits at most 12 s after the drain's time limit. The server then syncs its append-only file. */}}
+{{/* The announcer exits at most 16 s after the drain's time limit. The server then syncs its append-only file. */}}
 {{- define "flota.gracePeriod" -}}
 {{ add 30 (ternary (int .Values.drain.timeoutSeconds) 0 .Values.drain.enabled) }}
 {{- end -}}

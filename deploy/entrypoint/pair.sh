@@ -12,6 +12,9 @@
 #   is empty           has restarted with data    the other raises its priority, and Sentinel promotes it
 #   is empty or down   is down                    both wait
 #   is down            has restarted              both wait, because the named server may have newer messages
+#
+# Sentinel does not promote a replica whose link broke more than 40 s before it saw the primary fail, as when the Sentinels
+# were down too. An operator must then run REPLICAOF NO ONE on that replica.
 
 readonly REPORT_SECONDS=30
 peer_ip=''

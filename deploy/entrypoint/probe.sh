@@ -39,7 +39,7 @@ probe_paired() {
   info=$(ask_server health INFO 2>&1) || true
   has_line "$info" role:slave || probe health
   if has_line "$info" 'master_link_status:down|slave_priority:0'; then
-    log "the server is a replica that is not synchronised; see its log"
+    log "the server is a replica that is not synchronised; see its log, and docs/replication.md if its primary is gone"
     exit 1
   fi
 }

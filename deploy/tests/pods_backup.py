@@ -4,7 +4,7 @@ import json
 import re
 
 from load import Load
-from pods import NODE, REPOSITORY, PodTestCase, on_node
+from pods import NODE, REPOSITORY, SMALL, PodTestCase, on_node
 from support import ROOT, json_lines
 
 BACKUP, RESTORE = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/backup.md").read_text(), re.DOTALL)
@@ -19,7 +19,7 @@ CLAIM = {
 class Backup(PodTestCase):
     def test_a_restore_repeats_and_loses_only_what_followed_the_snapshot(self):
         # A scheduled backup must not replace the one that the test takes.
-        self.install({"tls": {"enabled": True}, "drain": {"enabled": False}, "backup": {"schedule": "0 0 29 2 *"}})
+        self.install({"drain": {"enabled": False}, "backup": {"schedule": "0 0 29 2 *"}})
         self.wait_for_rollout()
         # Live messages could be lost with the broker, so that traffic ends after the backup.
         traffic, load = Load(self, pod="traffic").start(), Load(self)
@@ -45,6 +45,20 @@ class Backup(PodTestCase):
         self.wait_for(lambda: not self.missing(load), "the roster still misses a broker")
         self.assertEqual(load.flota("consume", "marks", "--group=g", "--idle=10s"), "handled-after\n")
         self.assertEqual(load.verify(), 0)
+
+        self.restore_whole_fleet()
+        self.wait_for(lambda: min(load.received().values()) >= 2, "the restored backlog was not delivered again")
+
+    def restore_whole_fleet(self):
+        """The new fleet has replicas."""
+        self.helm("uninstall", "flota")
+        self.kubectl("delete", "pvc", *(f"data-flota-{number}" for number in range(4)))
+        commands = RESTORE.partition("\n")[2].rpartition("&&")[0]
+        for number, path in enumerate(self.volume("flota-backups").glob("latest/*.rdb")):
+            run_page(self, commands, f"POD=flota-{number}-0", f"STORE={path.stem}", f"IMAGE={REPOSITORY}:current")
+        replication = {"enabled": True, "topologyKey": "", "sentinel": {"resources": SMALL}}
+        self.install({"replication": replication})
+        self.wait_for_rollout()
 
     def missing(self, load):
         return [entry["store_id"] for entry in json_lines(load.flota("roster", "--json")) if entry["state"] != "ready"]

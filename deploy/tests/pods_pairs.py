@@ -1,6 +1,9 @@
 """The start rules of entrypoint/pair.sh, with real Sentinels. These run on loopback, to control the order of starts."""
 
+import re
 import shutil
+import time
+from functools import partial
 from pathlib import Path
 
 from brokers import BrokerTestCase, is_running
@@ -31,7 +34,7 @@ class Pairs(BrokerTestCase):
         self.kill(SECOND, *SENTINELS[1:])
         self.kill(SENTINELS[0], wipe=True)
         self.run_hosts(*SENTINELS, FIRST)
-        self.wait_for_refusal()
+        self.wait_for_refusal(FIRST)
         self.running[FIRST].wait_for_log("may have newer messages")
         self.assertEqual(self.running[FIRST].probe("paired-health").returncode, 1)
         self.run_hosts(SECOND)
@@ -65,6 +68,16 @@ class Pairs(BrokerTestCase):
 
         self.kill(*SENTINELS[1:])
         wait_for(lambda: "NOQUORUM" in self.running[SENTINELS[0]].probe("sentinel-health").stderr, self.logs)
+
+        # Sentinels that start over 40 s after the primary's failure distrust the replica. The log gives the remedy.
+        self.kill(SENTINELS[0], SECOND)
+        down = re.compile(r"master_link_down_since_seconds:(4[5-9]|[5-9]\d|\d{3})")
+        wait_for(lambda: time.sleep(1) or down.search(self.redis(FIRST, "INFO")), self.logs, 180)
+        self.run_hosts(*SENTINELS, SECOND)
+        self.wait_for_refusal(SECOND)
+        self.running[SECOND].wait_for_log(f"promote {FIRST}; if it keeps logging no-good-slave, run REPLICAOF NO ONE")
+        self.redis(FIRST, "REPLICAOF", "NO", "ONE")
+        self.check(FIRST)
 
     def run_hosts(self, *hosts):
         for host in hosts:
@@ -101,11 +114,12 @@ class Pairs(BrokerTestCase):
     def wait_until_ready(self, *hosts):
         for host in hosts:
             probe = "paired-health" if host in SERVERS else "sentinel-health"
-            wait_for(lambda host=host, probe=probe: self.running[host].probe(probe).returncode == 0, self.logs, 180)
+            run = partial(self.running[host].probe, probe)
+            wait_for(lambda run=run: run().returncode == 0 or time.sleep(1), self.logs, 180)
 
-    def wait_for_refusal(self):
-        """Waits until Sentinel has seen the first server, and has declined to promote it."""
-        self.running[FIRST].wait_for_log("waiting for")
+    def wait_for_refusal(self, host):
+        """Waits until Sentinel has declined a failover since the start of that server."""
+        self.running[host].wait_for_log("waiting for")
         before = self.logs().count("abort-no-good-slave")
         wait_for(lambda: self.logs().count("abort-no-good-slave") > before, self.logs, 180)
 

@@ -12,6 +12,11 @@ REPLICATED = {
     "tls": {"enabled": True},
     "dashboard": {"enabled": True},
 }
+SCRAPE = """
+from urllib.request import Request, urlopen
+headers = {"Authorization": "Bearer " + open("/etc/flota/token").read()}
+print(urlopen(Request("http://localhost:8630/metrics", headers=headers)).read().decode())
+"""
 
 
 class Replicas(PodTestCase):
@@ -22,14 +27,15 @@ class Replicas(PodTestCase):
         traffic = Load(self, ("--replicas=1",), {"IMQ_SEND_INIT_TIMEOUT": "300000"}, pod="traffic").start()
         # The producer of each backlog exits before the step, so no resend can hide a loss.
         backlog = Load(self, ("--replicas=1",))
-        for step in (self.delete_primary, self.kill_primary, self.roll, self.resize):
+        for step in (self.delete_primary, self.kill_primary, self.roll):
             backlog.add_backlog(500)
             step()
             self.wait_for_pairs()
             traffic.wait_for_traffic()
         traffic.verify()
-        self.reinstall()
-        self.wait_for_pairs()
+        for step in (self.reinstall, self.resize):
+            step()
+            self.wait_for_pairs()
         backlog.add_backlog(500)
         backlog.verify()
         self.check_doctor(backlog)
@@ -98,9 +104,9 @@ class Replicas(PodTestCase):
         """All pods restart at once, and their Services get other addresses."""
         self.helm("uninstall", "flota")
         self.wait_for(lambda: not self.pod_ids(), "pods remain")
-        self.assert_not_installed(REPLICATED, "PersistentVolumeClaim data-flota-2-0")
+        self.assert_not_installed(REPLICATED | {"replicaCount": 1}, "PersistentVolumeClaim data-flota-1-0")
         self.assert_not_installed({}, "replication.enabled cannot change")
-        self.install(REPLICATED | {"replicaCount": 3})
+        self.install(REPLICATED)
 
     def assert_not_installed(self, values, problem):
         with self.assertRaisesRegex(AssertionError, problem):
@@ -118,6 +124,8 @@ class Replicas(PodTestCase):
             self.assertNotIn("cannot check the replica", result.stdout)
         roster = load.flota("roster", "--json").splitlines()
         self.assertEqual([json.loads(line)["state"] for line in roster], ["ready"] * 3)
+        scrape = ("exec", "deployment/flota-dashboard", "--", "python3", "-c", SCRAPE)
+        self.wait_for(lambda: 'brokers{state="ready"} 3' in self.kubectl(*scrape), "the dashboard misses a broker")
 
     def wait_for_pairs(self):
         self.wait_for_rollout()

@@ -4,6 +4,7 @@ import os
 import secrets
 import signal
 import socket
+from pathlib import Path
 
 from brokers import BrokerTestCase, run
 from certificates import issue
@@ -70,6 +71,18 @@ class Unicaster(BrokerTestCase):
             "REDIS_BROADCAST_PORT": port,
         }
         self.watch(FLOTA_DISCOVER=f"127.0.0.2:{port}")("ready", self.broker(**variables).address)
+
+        # With a data volume, status 0 does not prove a drain. A replica exits with it at once.
+        slots = {"FLOTA_DATA_SLOTS": "on", "FLOTA_DRAIN_ON_STOP": "60s", "HOSTNAME": "service"}
+        primary = self.start_redis("--repl-diskless-sync-delay", "0")
+        for volume in (None, "data"):
+            broker = self.broker("--replicaof", *primary, **variables, **slots, FLOTA_DATA_VOLUME=volume)
+            broker.wait_for_log("Finished with success")
+            broker.wait_for_log("it is a replica")
+            command = Path(f"/proc/{broker.child('flota')}/cmdline").read_text()
+            self.assertEqual(broker.stop(), 0, broker.log())
+            is_marked = Path(broker.env["FLOTA_DATA_DIR"], "slot-1/.drained").exists()
+            self.assertEqual(("--data-volume=data" in command, is_marked), (bool(volume), not volume))
 
         forbidden = self.launch(**variables | {"KUBECONFIG": cluster.kubeconfig("shop", "default")})
         self.assertEqual(forbidden.process.wait(), 1, forbidden.log())

@@ -33,7 +33,7 @@ class LocalPod:
             (volume,) = (volume for volume in self._spec["volumes"] if volume["name"] == mount["name"])
             self._fill(self._mounts[mount["mountPath"]], volume)
         self.env = self._environment()
-        test.cluster.create_pod(test.namespace, "pod-" + self.ip.replace(".", "-"), self.ip, pod["metadata"]["labels"])
+        test.cluster.create_pod(test.namespace, self.env["HOSTNAME"], self.ip, pod["metadata"]["labels"])
 
     def start(self, *command):
         program, *args = command or self.container.get("command", [ENTRYPOINT])
@@ -79,7 +79,7 @@ class LocalPod:
 
     def _environment(self):
         fields = {"status.podIP": self.ip, "metadata.namespace": self._test.namespace}
-        env = {}
+        env = {"HOSTNAME": "pod-" + self.ip.replace(".", "-")}
         for variable in self.container["env"]:
             value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
             for name, earlier in env.items():

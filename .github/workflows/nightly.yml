@@ -39,3 +39,23 @@ jobs:
       - run: .ci/nightly ${{ matrix.steps }}
         env:
           FLOTA_FIRST_SEED: ${{ inputs.first-seed }}
+
+  pods:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # The node needs Debian 12, the right to create namespaces, and a folder that is not itself on an overlay.
+    container:
+      image: rust:1-bookworm
+      options: --privileged --init
+      volumes:
+        - /var/tmp
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: git config --global --add safe.directory "$PWD"
+      - run: .ci/nightly pods

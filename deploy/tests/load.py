@@ -26,7 +26,7 @@ class Load:
     def __init__(self, test, send_flags=(), env=None, tag="current", pod="load"):
         """`env` changes the variables of the notes, and None as a value removes one."""
         self._test, self._send_flags, self._pod = test, send_flags, pod
-        self._backlog, self._consumers, self._topics = [], [], set()
+        self._backlog, self._consumers = [], []
         self._producer, self._written, self._stopping = None, 0, threading.Event()
         test.kubectl("create", "-f-", stdin=json.dumps(self._manifest(env or {}, tag)))
         test.wait_for_pod(pod)
@@ -51,9 +51,9 @@ class Load:
         self.flota("send", "backlog", *self._send_flags, *flags, stdin=lines)
         self._backlog += names
 
-    def consume(self, topic):
-        self._topics.add(topic)
-        self._consumers.append(self._start("consume", topic, "--group=ledger"))
+    def consume(self, topic, *flags):
+        self._consumers.append(self._start("consume", topic, "--group=ledger", *flags))
+        return self._consumers[-1]
 
     def confirmed(self):
         """Returns the names of the messages whose send succeeded."""
@@ -80,7 +80,7 @@ class Load:
         sent = {*self._backlog, *(f"live-{number + 1}" for number in range(self._written))}
         if not failed_sends:
             self._test.assertEqual(len(confirmed), len(sent), self._errors())
-        if self._backlog and "backlog" not in self._topics:
+        if self._backlog:
             self.consume("backlog")
         self._wait(lambda: confirmed - self.received().keys())
         received = self.received()

@@ -115,6 +115,10 @@ class PodTestCase(support.TestCase):
         info = dict(re.findall(r"(\w+):(\d+)", self.redis(pod, "INFO", "memory")))
         return round(100 * int(info["used_memory"]) / int(info["maxmemory"]))
 
+    def claim_states(self):
+        """Returns the label flota/state of each claim, in the order of their names."""
+        return [claim["metadata"]["labels"].get("flota/state") for claim in self.get("pvc")["items"]]
+
     def volume(self, claim):
         """Returns the folder behind a claim."""
         return NODE / "state/volumes" / self.get("pvc", claim)["spec"]["volumeName"]

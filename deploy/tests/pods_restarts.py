@@ -1,0 +1,71 @@
+"""Which stops of a real pod drain its broker."""
+
+import json
+
+from load import Load
+from pods import NODE, PodTestCase
+
+BROKERS = ("flota-0", "flota-1", "flota-2")
+DRAINED, KEPT = "the server can be stopped", "restarts with its volume"
+
+
+class RestartTest(PodTestCase):
+    def stop(self, pod, *command, stdin=""):
+        """Runs a kubectl command that stops the pod, and waits for its replacement. Returns the old pod's log."""
+        log, uid = self.follow_log(pod), self.get("pod", pod)["metadata"]["uid"]
+        self.kubectl(*command, stdin=stdin)
+        log.wait(600)
+        self.wait_for(lambda: self.get("pod", pod).get("metadata", {}).get("uid") != uid, f"{pod} is not replaced")
+        self.wait_for_pod(pod)
+        return log.stdout()
+
+    def test_a_rolling_restart_at_60_percent_leaves_each_backlog_in_place(self):
+        self.install()
+        self.wait_for_rollout()
+        load = Load(self).start()
+        load.add_backlog(53_000)
+        before, logs = list(map(self.memory_percent, BROKERS)), list(map(self.follow_log, BROKERS))
+        self.assertGreaterEqual(sum(before), 3 * 60)
+        self.kubectl("rollout", "restart", "statefulset/flota")
+        self.wait_for_rollout()
+        after = list(map(self.memory_percent, BROKERS))
+        self.report(f"memory: {before}% before, {after}% after")
+        for old, new, log in zip(before, after, logs, strict=True):
+            self.assertAlmostEqual(old, new, delta=10)
+            self.assertIn(KEPT, log.stdout())
+        self.assertEqual(self.claim_states(), ["in-use"] * 3)
+        load.verify()
+
+    def test_a_pod_drains_if_it_is_evicted_or_deleted_with_its_claim(self):
+        self.install({"replicaCount": 2})
+        self.wait_for_rollout()
+        load = Load(self).start()
+        load.add_backlog(10_000)
+        eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "flota-0"}})
+        path = f"/api/v1/namespaces/{self.namespace}/pods/flota-0/eviction"
+        self.assertIn(DRAINED, self.stop("flota-0", "create", "--raw", path, "-f-", stdin=eviction))
+
+        volume = self.volume("data-flota-1")
+        self.assertIn(DRAINED, self.stop("flota-1", "delete", "--wait=false", "pvc/data-flota-1", "pod/flota-1"))
+        self.assertNotEqual(self.volume("data-flota-1"), volume)
+        load.verify()
+
+    def test_the_released_chart_and_image_upgrade_in_place(self):
+        released = self.share(NODE / "released/deploy/helm/flota")
+        self.install({"image": {"tag": "released"}, "dashboard": {"enabled": True}}, chart=released)
+        self.wait_for_rollout()
+        # Released services have no FLOTA_BOOTSTRAP, and only one process in a pod can listen for announcements.
+        load = Load(self, tag="released", env={"FLOTA_DISCOVER": None, "FLOTA_BROKERS": "flota"}).start()
+        load.add_backlog(10_000)
+
+        uid = self.get("pod/flota-1")["metadata"]["uid"]
+        self.assertIn("cannot check that a scale-in fits", self.upgrade({"replicaCount": 2}))
+        self.wait_for_rollout()
+        self.assertEqual(self.get("pod/flota-1")["metadata"]["uid"], uid)
+
+        self.upgrade({"image": {"tag": "current"}})
+        self.wait_for_rollout()
+        self.kubectl("rollout", "status", "deployment/flota-dashboard")
+        self.assertIn(KEPT, self.stop("flota-1", "delete", "pod/flota-1"))
+        self.assertEqual(self.claim_states(), ["in-use", "in-use", None])
+        load.verify()

@@ -52,8 +52,8 @@ pub struct Extensions {
     /// fill. Invariant 30 then limits the time to requeue a dead list consumer's messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unrelated_scan_pages: Option<u64>,
-    /// Drains are for shutdown, as with `flota announce --drain-on-stop`. They also move undelivered messages after half of
-    /// this many milliseconds, and all messages after the whole time.
+    /// Drains are those of `flota announce --drain-on-stop`, with a limit of this many milliseconds, but at least 4 s. One that
+    /// fails is repeated with more time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shutdown_drain_ms: Option<u64>,
     /// If set, brokers sign their announcements, services verify them, and invariant 69 applies. Until the faults heal, an

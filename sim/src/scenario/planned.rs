@@ -86,7 +86,7 @@ pub(super) fn draw(seed: u64, for_ms: u64) -> ExtendedPlan {
     plan.faults.sort_by_key(|fault| fault.at_ms);
     let is_replicated = planned.pairs.len() == brokers.len() && rng.chance(700_000);
     let extensions = Extensions {
-        shutdown_drain_ms: Some(*rng.pick(&[0, 4_000, 30_000])),
+        shutdown_drain_ms: Some(*rng.pick(&[4_000, 12_000, 30_000])),
         replication: is_replicated.then(|| Replication { lag_us: planned.lag_us, freezes: Vec::new() }),
         planned: Some(planned),
         ..Extensions::default()

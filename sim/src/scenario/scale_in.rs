@@ -24,6 +24,6 @@ pub(super) fn draw(seed: u64, for_ms: u64) -> ExtendedPlan {
         }
     }
     let mut plan = ExtendedPlan::from(plan);
-    plan.extensions.shutdown_drain_ms = Some(*rng.pick(&[0, 4_000, 30_000]));
+    plan.extensions.shutdown_drain_ms = Some(*rng.pick(&[4_000, 12_000, 30_000]));
     plan
 }

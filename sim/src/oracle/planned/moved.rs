@@ -203,11 +203,11 @@ impl Moved {
         (*confirmed < sent).then(|| format!("after {other}, a later message of its key"))
     }
 
-    /// Whether a drain for shutdown reached the stage in which it moves all messages.
+    /// Whether a drain for shutdown reached the stage in which it moves all messages: its last quarter, or its last 10 s.
     fn has_hurried(&self, scene: &Scene<'_>) -> bool {
         drains(scene).filter(|(broker, _)| !self.planned.by_hand.contains(broker)).any(|(broker, from)| {
             let end = self.drained.get(&broker).unwrap_or(&scene.at);
-            self.shutdown_drain_ms.is_some_and(|ms| from + ms * 1_000 <= *end)
+            self.shutdown_drain_ms.is_some_and(|ms| from + (ms - (ms / 4).min(10_000)) * 1_000 <= *end)
         })
     }
 

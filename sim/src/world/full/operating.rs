@@ -1,11 +1,13 @@
 //! A simulated operator, which uses a client's administrative calls. If its process dies during an operation, the next
 //! incarnation may repeat the operation.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
 use flota_core::config::Endpoint;
-use flota_core::driver::{Drain, Error, Letters};
+use flota_core::driver::on_stop::{Host, Obstacle, StopDrain, Verdict};
+use flota_core::driver::{Admin, Error, KeySpace, Letters};
 
 use super::super::net::broker_address;
 use super::app::{App, first};
@@ -18,12 +20,8 @@ const PAUSE_US: u64 = 1_000_000;
 const LONG_PAUSE_US: u64 = 3_000_000;
 /// The maximum wait for all brokers to become ready, and for a failing drain to recover, in microseconds.
 const PATIENCE_US: u64 = 10_000_000;
-/// A drain for shutdown with less time than this cannot wait for producers to notice it, in milliseconds.
-const SHORT_MS: u64 = 20_000;
-/// The earliest final look of a drain for shutdown, in milliseconds.
-const FINAL_LOOK_MS: u64 = 2_000;
-/// The lifetime of a shutdown drain's mark. It is longer than any run.
-const MARK_LIFETIME: Duration = Duration::from_secs(86_400);
+/// The shortest time limit of a drain on stop. A plan that has less means a drain in a hurry.
+const MIN_LIMIT_MS: u64 = 4_000;
 
 impl App {
     pub(super) async fn operate(self, errands: Vec<Errand>) {
@@ -34,7 +32,9 @@ impl App {
             };
             self.outside.sleep(early_us).await;
             self.whole_fleet().await;
-            while self.run_errand(errand.what).await.is_err() {
+            let mut attempt = 1;
+            while self.run_errand(errand.what, attempt).await.is_err() {
+                attempt += 1;
                 if self.outside.state().stopping {
                     return;
                 }
@@ -55,9 +55,9 @@ impl App {
         first(all, pin!(self.outside.sleep(PATIENCE_US))).await;
     }
 
-    async fn run_errand(&self, what: Chore) -> Result<(), Error> {
+    async fn run_errand(&self, what: Chore, attempt: u32) -> Result<(), Error> {
         match what {
-            Chore::Empty { broker } => self.empty(broker).await,
+            Chore::Empty { broker } => self.empty(broker, attempt).await,
             Chore::Pause { topic, group, for_ms } => self.pause(topic, group, for_ms).await,
             Chore::Replay { topic } => {
                 let replayed = self.client.admin().replay(&Plan::topic(topic), Letters::all()).await?;
@@ -67,39 +67,55 @@ impl App {
         }
     }
 
-    async fn empty(&self, broker: u32) -> Result<(), Error> {
+    async fn empty(&self, broker: u32, attempt: u32) -> Result<(), Error> {
         let roles = || self.outside.state().k.roles.get(&broker).copied();
         if roles().is_some_and(|roles| roles.is_drained) {
             return Ok(());
         }
         let primary = || roles().map_or(broker, |roles| roles.primary);
         let server = primary();
-        let (admin, address) = (self.client.admin(), Endpoint::Ip(broker_address(server, false)));
+        let address = Endpoint::Ip(broker_address(server, false));
         let limit_ms = self.outside.state().k.extensions.drain_limit_ms(broker);
-        let drain = match limit_ms {
-            Some(_) => admin.drain_for_shutdown(&address, MARK_LIFETIME).await?,
-            None => admin.drain(&address).await?,
-        };
+        match limit_ms {
+            Some(limit_ms) => {
+                // After a failure, the operator allows more time.
+                let limit = Duration::from_millis(limit_ms.max(MIN_LIMIT_MS)).saturating_mul(attempt);
+                // A drain on stop answers only for its own server, so a promoted replica needs another one.
+                if !self.drain_on_stop(&address, limit).await? || primary() != server {
+                    return Err(Error::NoSuchBroker(address));
+                }
+            }
+            None => self.drain_by_hand(&address, if roles().is_some() { LONG_PAUSE_US } else { PAUSE_US }).await?,
+        }
+        self.outside.see(What::Operated(Operated::Emptied(primary())));
+        Ok(())
+    }
+
+    /// Runs the drain of `flota announce --drain-on-stop`. Returns whether the announcer would exit 0.
+    async fn drain_on_stop(&self, address: &Endpoint, limit: Duration) -> Result<bool, Error> {
         let begun_us = self.outside.state().k.at;
-        let mut succeeded_us = begun_us;
-        // The time after which a drain with a short limit closes the producers' connections, until it has done so.
-        let mut hurries_ms = limit_ms.filter(|ms| *ms < SHORT_MS && roles().is_some()).map(|ms| ms / 2);
+        let mut host = Announcer { app: self, address, begun_us };
+        let mut drain = StopDrain::new(address.clone(), limit, Duration::from_secs(1));
+        first(drain.run(&mut host), self.outside.sleep(limit.as_micros() as u64)).await;
+        Ok(match drain.finish(&mut host).await {
+            Verdict::Empty => true,
+            Verdict::IfEmpty => self.client.admin().broker_contents(address).await?.contents.left.is_empty(),
+            // No plan drains its last broker.
+            Verdict::IfEmptyAndLast | Verdict::Keep(_) => false,
+        })
+    }
+
+    /// Does what `flota drain --move` does.
+    async fn drain_by_hand(&self, address: &Endpoint, pause_us: u64) -> Result<(), Error> {
+        let drain = self.client.admin().drain(address).await?;
+        let mut succeeded_us = self.outside.state().k.at;
         loop {
             let now_us = self.outside.state().k.at;
-            let elapsed_ms = (now_us - begun_us) / 1_000;
-            if hurries_ms.is_some_and(|ms| elapsed_ms >= ms) && drain.disconnect_producers().await.is_ok() {
-                hurries_ms = None;
-            }
-            match step(&drain, elapsed_ms, limit_ms).await {
-                // A drain for shutdown answers only for its own server, so a promoted replica needs another one.
-                Ok(None) if limit_ms.is_some() && primary() != server => return Err(Error::NoSuchBroker(address)),
-                Ok(None) => {
-                    self.outside.see(What::Operated(Operated::Emptied(primary())));
-                    return Ok(());
-                }
-                Ok(Some(moved)) => {
+            match async { Ok((drain.move_idle().await?, drain.look_and_finish().await?)) }.await {
+                Ok((_, now)) if now.is_empty() => return Ok(()),
+                Ok((moved, _)) => {
                     if moved == 0 {
-                        self.outside.sleep(if roles().is_some() { LONG_PAUSE_US } else { PAUSE_US }).await;
+                        self.outside.sleep(pause_us).await;
                     }
                     succeeded_us = self.outside.state().k.at;
                 }
@@ -107,7 +123,7 @@ impl App {
                 Err(error) if now_us - succeeded_us > PATIENCE_US || self.outside.state().stopping => {
                     return Err(error);
                 }
-                // The commands keep their drain through an outage too, because it knows which keys are partly moved.
+                // The command keeps its drain through an outage too, because it knows which keys are partly moved.
                 Err(_) => self.outside.sleep(PAUSE_US).await,
             }
         }
@@ -129,16 +145,38 @@ impl App {
     }
 }
 
-/// Moves messages once. Returns their number, or `None` if the drain has succeeded.
-async fn step(drain: &Drain, elapsed_ms: u64, limit_ms: Option<u64>) -> Result<Option<u64>, Error> {
-    let moved = match limit_ms {
-        Some(limit_ms) if elapsed_ms >= limit_ms => drain.move_all().await?,
-        Some(limit_ms) if elapsed_ms >= limit_ms / 2 => drain.move_undelivered().await?,
-        _ => drain.move_idle().await?,
-    };
-    if !drain.look().await?.is_empty() || (limit_ms.is_some() && elapsed_ms < FINAL_LOOK_MS) {
-        return Ok(Some(moved));
+/// The process of a drain on stop.
+struct Announcer<'a> {
+    app: &'a App,
+    address: &'a Endpoint,
+    begun_us: u64,
+}
+
+impl Host for Announcer<'_> {
+    fn elapsed(&self) -> Duration {
+        Duration::from_micros(self.app.outside.state().k.at - self.begun_us)
     }
-    drain.copy_topic_settings().await?;
-    Ok((!drain.look().await?.is_empty()).then_some(moved))
+
+    async fn sleep(&mut self, time: Duration) {
+        self.app.outside.sleep(time.as_micros() as u64).await;
+    }
+
+    /// No `down` is sent. The drain must be safe without it, because services with a fixed list hear none.
+    async fn withdraw(&mut self) {}
+
+    async fn key_spaces(&mut self) -> Result<BTreeSet<KeySpace>, Obstacle> {
+        // The services of a plan share one key space.
+        let is_ready = self.app.client.fleet().iter().any(|broker| broker.ready && broker.address == *self.address);
+        if is_ready { Ok([KeySpace::default()].into()) } else { Err(Obstacle::NoServer("not ready".into())) }
+    }
+
+    fn has_new_fleet(&mut self, _: bool) -> bool {
+        false
+    }
+
+    async fn connect(&mut self, _: &KeySpace) -> Result<Admin, Obstacle> {
+        Ok(self.app.client.admin())
+    }
+
+    fn on_round(&mut self, _: &StopDrain) {}
 }

@@ -357,7 +357,7 @@ async fn drain_avoids_a_full_target_but_does_not_split_a_key() {
     servers[0].ask(&["XADD", &stream("t", 0), "*", "payload", "20", "key", "k0"]);
     append(&servers[0], &stream("u", 0), 5);
     assert_eq!(drain.move_idle().await, Ok(5));
-    assert!(drain.move_idle().await.unwrap_err().to_string().contains("OOM"));
+    assert_eq!(drain.move_idle().await, Err(Error::NoRoom("t".into())));
     assert_eq!(servers[1].count(&["XLEN", &stream("t", 0)]), 0);
 }
 

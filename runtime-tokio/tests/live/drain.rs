@@ -188,19 +188,22 @@ async fn the_rest_of_a_key_goes_elsewhere_when_its_target_starts_to_drain() {
 async fn a_message_stays_if_its_copy_reached_a_broker_that_may_have_been_found_empty() {
     require_redis!();
     let servers = Redis::several(2, &[]);
-    let admin = fleet_with_one_key(&servers, 10).await.admin();
+    servers[0].ask(&["LPUSH", "imq:mail", "a", "b"]);
+    let client = client_of(&servers).await;
+    within(client.until(|fleet| fleet.iter().all(|broker| broker.ready))).await.unwrap();
+    let admin = client.admin();
     let drain = within(admin.drain_for_shutdown(&endpoint(&servers[0]), Duration::from_secs(600))).await.unwrap();
 
-    // The move chooses its target, and then waits at its first script on the source.
-    servers[0].ask(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+    // The move finds its target unmarked, and then waits at the copy.
+    servers[1].ask(&["CLIENT", "PAUSE", "60000", "WRITE"]);
     let moving = tokio::spawn(async move { drain.move_idle().await });
-    eventually(|| servers[0].info("clients", "blocked_clients"), |blocked| *blocked > 0).await;
-    // A mark from long ago: the target's own drain may have ended.
-    servers[1].ask(&["SET", flota_core::key::DRAINING, "1"]);
-    servers[0].ask(&["CLIENT", "UNPAUSE"]);
+    eventually(|| servers[1].text(&["CLIENT", "LIST"]), |clients| clients.contains("cmd=lpush")).await;
+    // A mark from long ago: the target's own drain may have ended. In one packet, it is set before the copy.
+    let mut operator = std::net::TcpStream::connect(servers[1].address()).unwrap();
+    std::io::Write::write_all(&mut operator, b"CLIENT UNPAUSE\r\nSET streaming:mq:draining 1\r\n").unwrap();
 
     assert!(within(moving).await.unwrap().is_err());
-    assert_eq!([0, 1].map(|index| servers[index].count(&["XLEN", &stream("orders", 0)])), [10, 10]);
+    assert_eq!([0, 1].map(|index| servers[index].count(&["LLEN", "imq:mail"])), [2, 2]);
 }
 
 /// What waits in list queues counts, and is moved when nobody takes it.

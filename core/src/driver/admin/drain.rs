@@ -77,7 +77,7 @@ const SOON_MS: u64 = 60_000;
 /// - A backlog is stored once if every group needs it. It is copied for each group if some groups have handled it, if
 ///   its messages have keys and a group is running, or if the topic has a length limit.
 /// - Messages without a key go to the target with the most free memory, or to each in turn if one has no `maxmemory` or refuses
-///   `INFO`. Messages fill a target up to 80% of `maxmemory`, and records up to 90%.
+///   `INFO`. Messages fill a target up to 80% of `maxmemory`, and records and topics with few messages up to 90%.
 /// - A target's replicas confirm each copy before the original is removed. A primary that has lost its replicas gets no
 ///   messages, because one of them may have replaced it. The first move to a broker with replicas can wait 2.5 s for a
 ///   new primary to appear. An interruption leaves at most 100 messages on both brokers.

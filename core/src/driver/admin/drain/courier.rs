@@ -13,7 +13,7 @@ use super::targets::{Failures, Targets, is_full};
 use super::{Broker, Drain};
 use crate::diagnostic::Diagnostic;
 use crate::driver::admin::scope::{cause, is_outage};
-use crate::driver::admin::{parse, words};
+use crate::driver::admin::{PAGE, parse, words};
 use crate::driver::client::Error;
 use crate::key;
 use crate::mutant::Mutant;
@@ -32,6 +32,8 @@ const FRESH_MARK_MS: u64 = 1_000;
 const RECENT: Duration = Duration::from_millis(100);
 /// What a server needs for a message besides its contents, in bytes.
 const OVERHEAD: usize = 100;
+/// A topic is small if it has less than a page of messages, with fewer bytes than this.
+const SMALL_BYTES: usize = 64 * 1024;
 
 /// Moves the messages of one call of [`Drain::move_idle`], one topic or queue after the other.
 pub(super) struct Courier<'a> {
@@ -55,6 +57,8 @@ struct Current<'a> {
     name: &'a str,
     /// The number of partitions of each target on which the topic has been registered.
     partitions: BTreeMap<usize, u32>,
+    /// The number of messages that have been read, and their bytes.
+    read: (usize, usize),
     /// The keys of oversized messages that no target accepted. Later messages of these keys must not overtake them.
     refused: Vec<Option<u64>>,
 }
@@ -99,6 +103,8 @@ impl<'a> Courier<'a> {
     /// Moves a page, and returns the messages that stay on the source.
     pub(super) async fn move_page(&mut self, container: Container<'_>, page: Vec<Item>) -> Result<Vec<Item>, Error> {
         let (mut batch, mut skipped) = (Vec::new(), Vec::new());
+        self.current.read.0 += page.len();
+        self.current.read.1 += page.iter().map(Item::bytes).sum::<usize>();
         for item in page {
             if item.key().is_some() && self.current.refused.contains(&item.key()) {
                 skipped.push(item);
@@ -249,7 +255,9 @@ impl<'a> Courier<'a> {
     /// Fails if a target has no room for `items`, or has begun to drain.
     async fn admit(&self, index: usize, items: &[Item]) -> Result<(), Error> {
         let (target, bytes) = (self.targets.at(index), items.iter().map(|item| item.bytes() + OVERHEAD).sum::<usize>());
-        if !target.reserve(bytes as u64, Room::takes_messages).await? {
+        // A large backlog that has used up the room must not strand the small topics behind it.
+        let is_small = self.current.read.0 < PAGE && self.current.read.1 < SMALL_BYTES;
+        if !target.reserve(bytes as u64, if is_small { Room::takes_remainder } else { Room::takes_messages }).await? {
             return Err(Error::NoRoom(self.current.name.into()));
         }
         if self.drain.is_for_shutdown {

@@ -151,9 +151,8 @@ impl Mover<'_> {
         for report in &reports {
             let partition = Partition { topic: name, number: report.partition };
             if report.groups.is_empty() && !key::is_adopted(name) {
-                let (drain, stream) = (self.drain, partition.stream());
                 let moving = self.transfer(Container::Shared { partition, groups: &[], deletes: true });
-                drain.without_reordering(source, &stream, moving).await?;
+                super::order::without_reordering(source, store, &partition.stream(), moving).await?;
             }
             let selected = self.select(
                 name,

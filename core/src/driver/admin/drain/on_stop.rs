@@ -100,7 +100,7 @@ impl StopDrain {
             host.withdraw().await;
         }
         host.sleep(self.policy.until_forgotten(host.elapsed())).await;
-        self.policy.verdict()
+        self.policy.verdict(!self.spaces.is_empty() && self.spaces.values().all(Space::is_quiet))
     }
 
     /// The messages moved so far, except those of a move that is still running.

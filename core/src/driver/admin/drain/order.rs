@@ -16,7 +16,6 @@ use super::container::entries;
 use super::item::Item;
 use super::targets::{Target, Targets};
 use super::{Broker, Drain};
-use crate::config::Endpoint;
 use crate::driver::admin::{PAGE, lua, parse, word, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
@@ -48,20 +47,20 @@ impl Unordered {
     }
 }
 
-impl Drain {
-    /// Runs `moving` while no other drain restores the order of a stream of `source`. Without a group, nothing marks the entries
-    /// that are being copied, and one that the other drain appends again would be moved twice.
-    pub(super) async fn without_reordering(
-        &self,
-        source: &Broker,
-        key: &Key,
-        moving: impl Future<Output = Result<(), Error>>,
-    ) -> Result<(), Error> {
-        let stream = Stream { target: source, key, holder: &self.address };
-        stream.lock(LOCK_MS).await?;
-        moving.await.and(stream.lock(0).await)
-    }
+/// Runs `moving` while no other drain restores the order of a stream of `source`. Without a group, nothing marks the entries
+/// that are being copied, and one that the other drain appends again would be moved twice.
+pub(super) async fn without_reordering(
+    source: &Broker,
+    store: &str,
+    key: &Key,
+    moving: impl Future<Output = Result<(), Error>>,
+) -> Result<(), Error> {
+    let stream = Stream { target: source, key, holder: store };
+    stream.lock(LOCK_MS).await?;
+    moving.await.and(stream.lock(0).await)
+}
 
+impl Drain {
     /// Restores the order of the keys that have been moved in one topic, or in all at the end of the drain.
     pub(super) async fn restore_order(&self, targets: &Targets, topic: Option<&str>) -> Result<(), Error> {
         let mut streams: Vec<_> = self.unordered.lock().0.keys().cloned().collect();
@@ -75,7 +74,9 @@ impl Drain {
                 continue;
             };
             let Some(appended) = self.unordered.lock().0.get(&at).cloned() else { continue };
-            Stream { target: &target.broker, key: &at.2, holder: &self.address }.restore_order(appended).await?;
+            Stream { target: &target.broker, key: &at.2, holder: targets.source_store() }
+                .restore_order(appended)
+                .await?;
             // If a failover undoes the new order, the entry makes the drain repeat it on the successor.
             target.confirm(self).await?;
             self.unordered.lock().0.remove(&at);
@@ -88,8 +89,9 @@ impl Drain {
 struct Stream<'a> {
     target: &'a Broker,
     key: &'a Key,
-    /// The address of the draining broker, so that a restarted drain need not wait for the lock.
-    holder: &'a Endpoint,
+    /// The store id of the draining broker, so that a restarted drain need not wait for the lock. Its address would not tell
+    /// drains apart: every announcer may know its own server as `127.0.0.1:6379`.
+    holder: &'a str,
 }
 
 /// An entry with a key.

@@ -69,7 +69,7 @@ impl<'a> RecordTargets<'a> {
 
 /// Returns `false` if the target has no room.
 async fn write(target: &Target, bytes: u64, command: Command) -> Result<bool, Error> {
-    if !target.reserve(bytes, Room::takes_records).await? {
+    if !target.reserve(bytes, Room::takes_remainder).await? {
         return Ok(false);
     }
     match target.broker.read(command, parse::any).await {

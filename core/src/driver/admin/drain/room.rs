@@ -14,7 +14,7 @@ use crate::reply::Info;
 
 /// Messages may fill a target up to this share of `maxmemory`. The rest is for new sends.
 const FILL_PERCENT: u64 = 80;
-/// The last page, and the records that follow the messages, may reach this share.
+/// The last page, a topic with few messages, and records may reach this share.
 const MOST_PERCENT: u64 = 90;
 /// A target is measured again when a drain has used this fraction of its room, because producers and other drains use it too.
 const MEASURE_AFTER: u64 = 16;
@@ -41,10 +41,10 @@ impl Room {
     }
 
     pub(super) fn takes_messages(self, bytes: u64) -> bool {
-        self.free() != Some(0) && self.takes_records(bytes)
+        self.free() != Some(0) && self.takes_remainder(bytes)
     }
 
-    pub(super) fn takes_records(self, bytes: u64) -> bool {
+    pub(super) fn takes_remainder(self, bytes: u64) -> bool {
         self.below(MOST_PERCENT).is_none_or(|free| bytes < free)
     }
 

@@ -104,6 +104,8 @@ pub(super) struct Targets {
     all: Vec<Target>,
     /// The indexes of the targets, in the order in which messages without a key try them.
     order: Vec<usize>,
+    /// The store id of the source. Only [`find_writable`](Self::find_writable) reads it.
+    source_store: String,
     /// The source's time when the targets were found.
     now_ms: u64,
     /// How long a key waits for its unavailable target.
@@ -133,7 +135,14 @@ impl Targets {
             return Err(failure);
         }
         let (now_ms, keeps_keys_together) = (source.now_ms().await?, !drain.is_for_shutdown);
-        Ok(Self { all, order: Vec::new(), now_ms, patience_ms: FAILOVER_MS, keeps_keys_together })
+        Ok(Self {
+            all,
+            order: Vec::new(),
+            source_store: String::new(),
+            now_ms,
+            patience_ms: FAILOVER_MS,
+            keeps_keys_together,
+        })
     }
 
     /// Like [`find`](Self::find), without the servers that a promoted replica may have replaced. If that is not clear yet, it
@@ -154,6 +163,7 @@ impl Targets {
         let store = source.store().await?;
         let verdicts =
             join_all(targets.all.iter().map(|target| target.verify(drain, &targets, &store)).collect()).await;
+        targets.source_store = store;
         let mut failure = None;
         let mut verdicts = verdicts.into_iter();
         targets
@@ -186,6 +196,10 @@ impl Targets {
     /// Makes keys go to the next target at once, because the source is about to stop.
     pub(super) fn hurry(&mut self) {
         self.patience_ms = 0;
+    }
+
+    pub(super) fn source_store(&self) -> &str {
+        &self.source_store
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Target> + Clone {

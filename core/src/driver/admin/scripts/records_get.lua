@@ -1,6 +1,6 @@
 -- Reads job records for a drain.
 -- KEYS: records. ARGV: the size in bytes at which to stop, and the time in ms at which an earlier copy began, or 0.
--- Reply: for the first keys, at least one, their groups and values. A key that has not changed since that time has none.
+-- Reply: for the first keys, at least one, their groups and values. A key that is unchanged since then has none.
 local reply, bytes, most, since = {}, 0, tonumber(ARGV[1]), tonumber(ARGV[2])
 for i, key in ipairs(KEYS) do
   local values, is_new = redis.call('HGETALL', key), since == 0

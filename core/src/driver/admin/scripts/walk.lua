@@ -1,7 +1,7 @@
 -- Sorts one page of SCAN by type, so that a drain needs a single walk. Needs lib/namespace.lua.
 -- KEYS: the store id. ARGV: a cursor.
--- Reply: the next cursor; the streams, sorted sets, lists and other namespaces' store ids, without the client's namespace;
--- and whether the page has job records, and deduplication records.
+-- Reply: the next cursor; the streams, sorted sets, lists and other namespaces' store ids, without the client's
+-- namespace; and whether the page has job records, and deduplication records.
 local own, STORE = namespace(), ':streaming:mq:store'
 local page = redis.call('SCAN', ARGV[1], 'MATCH', own .. '*', 'COUNT', 1000)
 local found, stores, jobs, handled = { stream = {}, zset = {}, list = {} }, {}, 0, 0

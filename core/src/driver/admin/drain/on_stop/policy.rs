@@ -169,12 +169,13 @@ impl Policy {
         self.withdrawn_at.map_or(FORGOTTEN, |at| (at + FORGOTTEN).saturating_sub(now))
     }
 
-    pub(super) fn verdict(&self) -> Verdict {
+    /// `is_quiet` includes a round that the time limit has interrupted. It only affects the reason.
+    pub(super) fn verdict(&self, is_quiet: bool) -> Verdict {
         match &self.last {
             _ if self.has_succeeded => Verdict::Empty,
-            Outcome { is_quiet: false, .. } => Verdict::Keep("producers can still send to it"),
-            Outcome { obstacle: Some(Obstacle::NoTarget), .. } => Verdict::IfEmptyAndLast,
-            Outcome { is_saved: true, .. } => Verdict::IfEmpty,
+            Outcome { is_quiet: false, .. } if !is_quiet => Verdict::Keep("producers can still send to it"),
+            Outcome { is_quiet: true, obstacle: Some(Obstacle::NoTarget), .. } => Verdict::IfEmptyAndLast,
+            Outcome { is_quiet: true, is_saved: true, .. } => Verdict::IfEmpty,
             _ => Verdict::Keep("its groups and job records were not all copied to another broker"),
         }
     }
@@ -245,7 +246,7 @@ mod tests {
             let Some(next) = policy.end_round(now, outcome) else { break };
             now += next.pause;
         }
-        (policy.verdict(), now.as_secs(), walks)
+        (policy.verdict(false), now.as_secs(), walks)
     }
 
     fn idle(seconds: u64) -> Outcome {

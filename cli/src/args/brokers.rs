@@ -81,7 +81,7 @@ pub(crate) struct AnnounceArgs {
     /// A pod restarts if it is deleted, not evicted, and its StatefulSet and claim stay. Exit status 0 then does not mean that the
     /// broker is empty: the claim may be deleted only if it has the label flota/state=drained. The pod's name is HOSTNAME. The
     /// service account needs `get` on the StatefulSet, `get` and `patch` on the claim, and `create` on events. The announcer takes
-    /// up to 6s longer to exit.
+    /// up to 10s longer to exit.
     #[arg(long, value_name = "NAME", requires = "kubernetes")]
     pub(crate) data_volume: Option<String>,
     /// The fleet name to announce [default: imq-broker] [env: REDIS_BROADCAST_NAME]

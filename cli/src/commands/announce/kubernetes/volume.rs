@@ -14,7 +14,7 @@ use crate::commands::announce::variable;
 use crate::error::Failure;
 
 /// The time limit of each step at shutdown.
-const LIMIT: Duration = Duration::from_secs(3);
+const LIMIT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(5);
 const CLAIMS: &str = "persistentvolumeclaims";
 

@@ -191,7 +191,8 @@ fn the_cost_of_a_list_depends_neither_on_the_backlog_nor_on_the_size_of_bodies()
     let redis = Redis::start();
     create_group(&[&redis], "t", "g");
     let fill = |count: &str, repeats: &str| {
-        let script = "for _ = 1, ARGV[1] do redis.call('XADD', KEYS[1], '*', 'payload', 'x' .. ('é'):rep(ARGV[2])) end";
+        let script = "local body = 'x' .. ('é'):rep(ARGV[2]) \
+                      for _ = 1, ARGV[1] do redis.call('XADD', KEYS[1], '*', 'payload', body) end";
         assert_eq!(redis.text(&["EVAL", script, "1", &stream_of("t"), count, repeats]), "");
     };
     fill("9", "5000000");

@@ -229,9 +229,10 @@ pub(crate) struct DrainArgs {
     /// List the messages on the broker, without draining it or moving them
     #[arg(long, conflicts_with = "cancel")]
     pub(crate) dry_run: bool,
-    /// Change nothing, and exit 1 unless the broker's data fits on the others up to 80% of their maxmemory
+    /// Start no drain, but exit 1 unless the broker's data fits on the others up to 80% of their maxmemory
     ///
     /// The estimate is the server's used memory, so it covers all namespaces, and also the history that a drain does not move.
+    /// A backlog needs more if it is copied for each of several groups. Every broker must allow INFO.
     #[arg(long, conflicts_with_all = ["cancel", "dry_run", "moves", "prefixes"])]
     pub(crate) check: bool,
     /// With --check, a further broker that leaves too; repeat the flag or use commas for several

@@ -52,7 +52,10 @@ pub(crate) async fn run(args: &DrainArgs) -> Outcome {
             return Ok(End::Done);
         }
         if args.check {
-            let fit = admin.drain_fit(address, &args.with).await.map_err(fail)?;
+            let fit = admin.drain_fit(address, &args.with).await.map_err(|why| match why {
+                Error::LastBroker(_) => Failure::new("no_room", "no available broker would remain"),
+                _ => Failure::new("drain", format!("cannot tell whether the data fits: {why}")),
+            })?;
             fleet.client.close(CLOSE).await?;
             return print_fit(args, fit);
         }
@@ -185,7 +188,11 @@ fn is_capped(now: &Drained, coverage: &Coverage) -> bool {
 }
 
 fn print_fit(args: &DrainArgs, fit: Fit) -> Outcome {
-    let names: Vec<String> = [&args.address].into_iter().chain(&args.with).map(Endpoint::to_string).collect();
+    let names: Vec<String> = [&args.address]
+        .into_iter()
+        .chain(args.with.iter().filter(|other| **other != args.address))
+        .map(Endpoint::to_string)
+        .collect();
     let verb = if fit.fits() { "fits" } else { "does not fit" };
     let text = format!("the data of {} {verb}: {}", names.join(", "), fit.describe());
     if args.json {

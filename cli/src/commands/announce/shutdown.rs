@@ -201,6 +201,11 @@ impl Shutdown {
         let message = match if let Some(contents) = counted { Ok(contents) } else { self.count().await } {
             Ok(contents) if contents.is_empty() => {
                 self.warn_of_other_data(&contents);
+                if verdict == Verdict::IfEmptyAndLast && doubt.is_none() {
+                    tracing::warn!(
+                        "{name} is the last broker, so only its disk has the groups and any job or deduplication records"
+                    );
+                }
                 let Some(doubt) = doubt else { return Ok(format!("{name} is empty ({moved} moved)")) };
                 format!("{name} is empty, but {doubt}")
             }

@@ -1,7 +1,7 @@
 //! Brokers with many job records and deduplication records.
 
 use super::{MARK, SILENT_DRAIN, numbered, on, start_drain, topic};
-use crate::support::{Redis, eventually, require_redis};
+use crate::support::{Folder, Redis, Running, eventually, require_redis};
 
 /// Handles one tracked and deduplicated job, and copies its records `copies` times.
 fn add_records(server: &Redis, copies: u32) {
@@ -34,7 +34,8 @@ fn a_full_target_is_skipped_for_every_kind_of_record() {
     for server in [&full, &silent] {
         server.ask(&["CONFIG", "SET", "maxmemory", "500kb"]);
     }
-    start_drain(&leaving, &[&full, &silent, &roomy], "1h").ended().succeeded();
+    let said = start_drain(&leaving, &[&full, &silent, &roomy], "1h").ended().succeeded();
+    assert!(said.err.contains("may be handled again"), "{said:?}");
     assert_eq!(records(&roomy), [3_001; 2]);
 }
 
@@ -59,4 +60,26 @@ fn a_waiting_drain_reuses_its_walk_and_still_finds_a_new_topic() {
     // This includes the announcer's three walks at its start.
     let (walks, reads) = (calls(&leaving, "scan") / 40, calls(&leaving, "hgetall"));
     assert!(walks <= 16 && reads < 22_000, "{walks} walks, {reads} reads");
+}
+
+#[test]
+fn records_are_copied_while_a_handler_runs_and_again_if_their_target_loses_them() {
+    require_redis!();
+    let (leaving, staying, gate) = (Redis::start(), Redis::start(), Folder::new());
+    add_records(&leaving, 100);
+    let (address, open) = (leaving.address(), gate.path().join("open"));
+    on(&address, &["send", "t", "slow"], "");
+    let handler =
+        format!("while [ -d '{}' ] && [ ! -e '{}' ]; do sleep 0.2; done", gate.path().display(), open.display());
+    let _worker =
+        Running::start(&["consume", "t", "-g", "g", "--track", "1h", "--exec", &handler, "--broker", &address]);
+    eventually(|| records(&leaving)[0], |jobs| *jobs == 102);
+    let announcer = start_drain(&leaving, &[&staying], "1h");
+    announcer.until_said("waiting for consumers");
+    eventually(|| records(&staying)[0], |jobs| *jobs == 102);
+
+    staying.ask(&["FLUSHALL"]);
+    std::fs::write(open, "").unwrap();
+    announcer.ended().succeeded();
+    assert_eq!(records(&staying), [102, 101]);
 }

@@ -66,6 +66,9 @@ fn check_adds_up_the_brokers_that_leave() {
     assert_eq!(check(&[]).code(), 1, "a draining broker needs room too");
     servers[1].kill();
     assert_eq!((check(&[]).code(), check(&["--with", &addresses[1]]).code()), (0, 1));
+    servers[2].ask(&["ACL", "SETUSER", "default", "-info"]);
+    let unknown = check(&[]);
+    assert!(unknown.code() == 1 && unknown.err.contains("cannot tell"), "{unknown:?}");
 }
 
 #[test]

@@ -38,6 +38,7 @@ use core::time::Duration;
 use self::inventory::{Inventory, Topic};
 use self::order::Unordered;
 pub use self::preview::DrainPreview;
+use self::records::Copied;
 pub(super) use self::replicas::{PROMOTION_NOTICE_MS, Replicas};
 pub use self::room::Fit;
 use self::settings::Settings;
@@ -77,7 +78,8 @@ const SOON_MS: u64 = 60_000;
 /// - A backlog is stored once if every group needs it. It is copied for each group if some groups have handled it, if
 ///   its messages have keys and a group is running, or if the topic has a length limit.
 /// - Messages without a key go to the target with the most free memory, or to each in turn if one has no `maxmemory` or refuses
-///   `INFO`. Messages fill a target up to 80% of `maxmemory`, and records and topics with few messages up to 90%.
+///   `INFO`. Messages fill a target up to 80% of `maxmemory`, and job records and topics with few messages up to 90%.
+///   Deduplication records may reach 95%, because consumers look for each on only two brokers.
 /// - A target's replicas confirm each copy before the original is removed. A primary that has lost its replicas gets no
 ///   messages, because one of them may have replaced it. The first move to a broker with replicas can wait 2.5 s for a
 ///   new primary to appear. An interruption leaves at most 100 messages on both brokers.
@@ -360,7 +362,7 @@ impl Drain {
     ///
     /// [`Error::LastBroker`] if there is no other broker, and when all are full or one does not respond. It is safe to repeat.
     pub async fn copy_topic_settings(&self) -> Result<(), Error> {
-        self.copy_settings(Some(0)).await.map(drop)
+        self.copy_settings(Some(&Copied::default())).await.map(drop)
     }
 
     /// Like [`look`](Self::look), but an empty result also means that the settings have been copied, so that the disk may be

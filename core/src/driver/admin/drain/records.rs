@@ -4,14 +4,16 @@
 //! not copied: they name the store of a message, which changes with the move.
 
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::Broker;
 use super::room::Room;
 use super::targets::{Failures, Target, Targets, is_full};
+use super::{Broker, Drain};
 use crate::command::Command;
+use crate::diagnostic::Diagnostic;
 use crate::driver::admin::keys::Scan;
 use crate::driver::admin::{lua, parse, word};
 use crate::driver::client::Error;
@@ -22,16 +24,38 @@ use crate::reply::Reply;
 /// What a server needs for a key or a field besides its contents, in bytes.
 const OVERHEAD: usize = 100;
 
+/// A complete copy of the records.
+#[derive(Debug, Default)]
+pub(super) struct Copied {
+    /// When it began, by the source's clock.
+    at_ms: u64,
+    /// The store ids of its targets.
+    stores: Vec<String>,
+}
+
+impl Copied {
+    pub(super) fn new(at_ms: u64, targets: &Targets) -> Self {
+        Self { at_ms, stores: targets.iter().map(|target| target.store.clone()).collect() }
+    }
+
+    /// The time before which no record needs another copy: 0 if a target has gone or lost its data, or the clock was set back.
+    pub(super) fn complete_until_ms(&self, now_ms: u64, targets: &Targets) -> u64 {
+        let is_intact = self.stores.iter().all(|store| targets.iter().any(|target| target.store == *store));
+        if is_intact && self.at_ms <= now_ms { self.at_ms } else { 0 }
+    }
+}
+
 /// The targets that take records: those that are neither full nor draining.
 pub(super) struct RecordTargets<'a> {
     targets: &'a Targets,
     skipped: Failures,
     turn: usize,
+    takes: fn(Room, u64) -> bool,
 }
 
 impl<'a> RecordTargets<'a> {
-    pub(super) fn new(targets: &'a Targets) -> Self {
-        Self { targets, skipped: Failures::new(), turn: 0 }
+    pub(super) fn new(targets: &'a Targets, takes: fn(Room, u64) -> bool) -> Self {
+        Self { targets, skipped: Failures::new(), turn: 0, takes }
     }
 
     /// The target with the most room. Those without a limit take turns.
@@ -54,36 +78,39 @@ impl<'a> RecordTargets<'a> {
         let bytes =
             keys.iter().map(|key| key.as_str().len() + OVERHEAD).chain(args.iter().map(Bytes::len)).sum::<usize>();
         let target = self.targets.at(index);
-        let error = match write(target, bytes as u64, lua(script, keys, args)).await? {
-            // A target's own drain copies only the records that arrive before its mark.
-            true if target.broker.is_draining().await? => Error::NoSuchBroker(target.broker.info.address.clone()),
-            true => return Ok(true),
-            false => {
-                Error::NoRoom(keys.first().and_then(|key| key.as_str().split(':').nth(3)).unwrap_or_default().into())
-            }
-        };
+        let error =
+            match target.reserve(bytes as u64, self.takes).await? && write(target, lua(script, keys, args)).await? {
+                // A target's own drain copies only the records that arrive before its mark.
+                true if target.broker.is_draining().await? => Error::NoSuchBroker(target.broker.info.address.clone()),
+                true => return Ok(true),
+                false => Error::NoRoom(
+                    keys.first().and_then(|key| key.as_str().split(':').nth(3)).unwrap_or_default().into(),
+                ),
+            };
         self.skipped.insert(index, error.clone());
         if self.skipped.len() < self.targets.iter().count() { Ok(false) } else { Err(error) }
     }
 }
 
-/// Returns `false` if the target has no room.
-async fn write(target: &Target, bytes: u64, command: Command) -> Result<bool, Error> {
-    if !target.reserve(bytes, Room::takes_remainder).await? {
-        return Ok(false);
-    }
+/// Returns `false` if the target is full.
+async fn write(target: &Target, command: Command) -> Result<bool, Error> {
     match target.broker.read(command, parse::any).await {
         Err(error) if is_full(&error) => Ok(false),
         result => result.map(|()| true),
     }
 }
 
-pub(super) async fn copy_handled(source: &Broker, targets: &mut RecordTargets<'_>) -> Result<(), Error> {
+pub(super) async fn copy_handled(drain: &Drain, source: &Broker, targets: &Targets) -> Result<(), Error> {
+    let targets = &mut RecordTargets::new(targets, Room::takes_handled);
     let mut scan = Scan::new(key::HANDLED, Some("string"));
     while let Some(keys) = scan.next(source).await? {
         let keys: Vec<Key> = keys.into_iter().map(Key::from).collect();
         // Each repetition has one target less.
         while !keys.is_empty() && !copy_page(source, targets, &keys).await? {}
+    }
+    if targets.skipped.values().filter(|error| is_full(error)).count() > 1 {
+        let message = "several brokers are too full for their deduplication records, so a message that is sent again may be handled again";
+        drain.warn(Diagnostic::warning("drain_target_failed", message).with_remedy("add memory, and repeat the drain"));
     }
     Ok(())
 }

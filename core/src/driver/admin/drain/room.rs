@@ -5,7 +5,7 @@ use alloc::string::String;
 use core::sync::atomic::Ordering;
 
 use super::targets::Targets;
-use super::{Admin, Broker, Drain};
+use super::{Admin, Broker, Drain, Replicas};
 use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
 use crate::driver::admin::doctor::text::bytes;
@@ -14,8 +14,10 @@ use crate::reply::Info;
 
 /// Messages may fill a target up to this share of `maxmemory`. The rest is for new sends.
 const FILL_PERCENT: u64 = 80;
-/// The last page, a topic with few messages, and records may reach this share.
+/// The last page, a topic with few messages, and job records may reach this share.
 const MOST_PERCENT: u64 = 90;
+/// The share for deduplication records, which consumers would not find on another broker.
+const HANDLED_PERCENT: u64 = 95;
 /// A target is measured again when a drain has used this fraction of its room, because producers and other drains use it too.
 const MEASURE_AFTER: u64 = 16;
 
@@ -48,6 +50,10 @@ impl Room {
         self.below(MOST_PERCENT).is_none_or(|free| bytes < free)
     }
 
+    pub(super) fn takes_handled(self, bytes: u64) -> bool {
+        self.below(HANDLED_PERCENT).is_none_or(|free| bytes < free)
+    }
+
     pub(super) fn is_outdated(self) -> bool {
         self.free().is_some_and(|free| self.written > free / MEASURE_AFTER)
     }
@@ -64,9 +70,9 @@ impl Room {
 /// The data of brokers that leave, and the room of those that stay. It is not a stable API.
 #[derive(Clone, Copy, Debug)]
 pub struct Fit {
-    /// An upper estimate in bytes, which includes retained history and the keys of other applications.
+    /// An estimate in bytes, which includes retained history and the keys of other applications.
     pub needed: u64,
-    /// In bytes. `None` if a broker has no known limit.
+    /// In bytes. `None` if a broker has no limit.
     pub room: Option<u64>,
 }
 
@@ -80,10 +86,10 @@ impl Fit {
     /// Both figures, as a clause.
     #[must_use]
     pub fn describe(self) -> String {
-        let room = self.room.map_or("another broker has no known memory limit".into(), |room| {
+        let room = self.room.map_or("another broker has no memory limit".into(), |room| {
             format!("the other brokers have {} free below {FILL_PERCENT}% of their maxmemory", bytes(room))
         });
-        format!("up to {} must move, and {room}", bytes(self.needed))
+        format!("about {} must move, and {room}", bytes(self.needed))
     }
 }
 
@@ -92,7 +98,7 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// When one of those brokers is unavailable or refuses `INFO`, and [`Error::LastBroker`] if no broker would remain.
+    /// When a leaving broker is unavailable or any broker refuses `INFO`, and [`Error::LastBroker`] if no broker would remain.
     #[doc(hidden)]
     pub async fn drain_fit(&self, source: &Endpoint, others: &[Endpoint]) -> Result<Fit, Error> {
         let leaving = || others.iter().chain([source]);
@@ -104,7 +110,12 @@ impl Admin {
             if leaving().any(|address| *address == broker.info.address) || broker.is_draining().await? {
                 fit.needed = fit.needed.saturating_add(broker.data_size().await?);
             } else if !broker.info.leaving {
-                (fit.room, has_target) = (sum(fit.room, broker.room().await?.free()), true);
+                let info = broker.read(super::words(["INFO"]), |reply| reply.view().as_str().map(String::from)).await?;
+                // A drain moves nothing to a primary that has lost its replicas.
+                if !Replicas::from_info(&broker, Some(&info), None).await?.has_lost_all() {
+                    fit.room = sum(fit.room, Room::of(Some(&info)).free());
+                }
+                has_target = true;
             }
         }
         if has_target { Ok(fit) } else { Err(Error::LastBroker(source.clone())) }

@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::inventory::Inventory;
-use super::records::{self, RecordTargets};
+use super::records::{self, Copied};
 use super::targets::Targets;
 use super::{Broker, Drain, tracked};
 use crate::diagnostic::Diagnostic;
@@ -46,8 +46,8 @@ struct Topic {
 }
 
 impl Drain {
-    /// Copies the settings and, if a time is given, the records that have changed since. Returns the time for the next call.
-    pub(super) async fn copy_settings(&self, records_since_ms: Option<u64>) -> Result<u64, Error> {
+    /// Copies the settings and, unless `copied` is `None`, the records that the earlier copy `copied` lacks.
+    pub(super) async fn copy_settings(&self, copied: Option<&Copied>) -> Result<Copied, Error> {
         let source = &self.source().await?;
         // A drain for shutdown answers only for its own server.
         if !self.is_for_shutdown {
@@ -58,27 +58,25 @@ impl Drain {
         self.restore_order(targets, None).await?;
         let now_ms = source.now_ms().await?;
         let (inventory, settings) = &self.merged_inventory(source, now_ms).await?;
-        let copied = join_all(targets.iter().map(|target| settings.copy_to(&target.broker)).collect()).await;
+        let results = join_all(targets.iter().map(|target| settings.copy_to(&target.broker)).collect()).await;
         // Services spread the settings from any one broker.
-        if !copied.iter().any(Result::is_ok) {
-            copied.into_iter().collect::<Result<(), Error>>()?;
+        if !results.iter().any(Result::is_ok) {
+            results.into_iter().collect::<Result<(), Error>>()?;
         }
         tracked::copy_marks(source, targets, &inventory.marks).await?;
-        if let Some(since_ms) = records_since_ms {
-            let mut open = RecordTargets::new(targets);
+        if let Some(copied) = copied {
             if inventory.records.handled && !self.is_mutant(Mutant::DrainForgetsHandled) {
-                records::copy_handled(source, &mut open).await?;
+                records::copy_handled(self, source, targets).await?;
             }
             if inventory.records.jobs {
-                // After the clock has been set back, the time of a record does not tell whether it was copied.
-                tracked::copy_records(source, &mut open, if since_ms <= now_ms { since_ms } else { 0 }).await?;
+                tracked::copy_records(source, targets, copied.complete_until_ms(now_ms, targets)).await?;
             }
         }
         join_all(targets.iter().map(|target| target.confirm(self)).collect())
             .await
             .into_iter()
             .collect::<Result<(), _>>()?;
-        Ok(now_ms)
+        Ok(Copied::new(now_ms, targets))
     }
 
     /// Gives the source the groups, resets and pauses that it has missed, and then takes its inventory.

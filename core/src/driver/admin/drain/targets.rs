@@ -92,7 +92,7 @@ pub(super) struct Target {
     /// How far its clock is ahead of the source's.
     pub(super) offset_ms: i64,
     pub(super) seed: u64,
-    store: String,
+    pub(super) store: String,
     replicas: Replicas,
     /// How much longer a primary that has replaced this one could still be unknown.
     watch_ms: u64,

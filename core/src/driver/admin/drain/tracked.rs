@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::Broker;
 use super::records::RecordTargets;
+use super::room::Room;
 use super::targets::Targets;
 use crate::driver::admin::keys::Scan;
 use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word};
@@ -45,7 +46,8 @@ pub(super) async fn copy_marks(source: &Broker, targets: &Targets, sets: &[Key])
 }
 
 /// Copies the records that were written at `since_ms` or later.
-pub(super) async fn copy_records(source: &Broker, targets: &mut RecordTargets<'_>, since_ms: u64) -> Result<(), Error> {
+pub(super) async fn copy_records(source: &Broker, targets: &Targets, since_ms: u64) -> Result<(), Error> {
+    let mut targets = RecordTargets::new(targets, Room::takes_remainder);
     let mut scan = Scan::new(key::JOBS, Some("hash"));
     while let Some(keys) = scan.next(source).await? {
         let mut keys: Vec<Key> = keys.into_iter().map(Key::from).collect();

@@ -61,7 +61,7 @@ pub(super) struct Orders {
     pub(super) lists_spaces: bool,
     /// Walk over the keys again.
     pub(super) lists_keys: bool,
-    /// Copy the records although consumers still change some, because too little time may be left afterwards.
+    /// Copy the records although consumers still change some, because new clients do not read a withdrawn broker.
     pub(super) copies_early: bool,
     /// Whether the previous round moved messages.
     pub(super) is_moving: bool,
@@ -127,7 +127,7 @@ impl Policy {
             disconnects: self.is_alone || (is_short && selection != Selection::Idle),
             lists_spaces,
             lists_keys: lists_spaces || may_withdraw || selection != self.orders.selection,
-            copies_early: selection == Selection::Undelivered && now >= self.limit / 2 && last.moved == 0,
+            copies_early: selection == Selection::Undelivered && self.has_caught_up(),
             is_moving: last.moved > 0,
         };
         self.orders
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_drain_that_is_out_of_time_keeps_the_disk_unless_the_records_were_copied() {
-        assert_eq!(drain(21, idle).0, Verdict::IfEmpty);
+        assert_eq!(drain(4, |at| idle(at * 10)).0, Verdict::IfEmpty);
         let full = |at| Outcome { is_saved: false, obstacle: Some(Obstacle::NoRoom(String::new())), ..idle(at) };
         assert!(matches!(drain(60, full), (Verdict::Keep(_), 60, _)));
     }

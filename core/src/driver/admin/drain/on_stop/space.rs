@@ -6,6 +6,7 @@ use core::time::Duration;
 use super::Count;
 use super::policy::Orders;
 use crate::config::Endpoint;
+use crate::driver::admin::drain::records::Copied;
 use crate::driver::admin::{Admin, Drain};
 use crate::driver::client::Error;
 use crate::mutant::Mutant;
@@ -20,8 +21,7 @@ pub(super) struct Space {
     /// Whether every producer has noticed the mark, or must read it before its next send.
     is_quiet: bool,
     has_copied_settings: bool,
-    /// When the last complete copy of the records began, by the broker's clock.
-    records_copied_ms: Option<u64>,
+    records: Option<Copied>,
     /// Whether the settings and records were copied after the last message had left.
     is_saved: bool,
 }
@@ -36,7 +36,7 @@ impl Space {
     }
 
     pub(super) fn disconnect(&mut self) {
-        *self = Self { records_copied_ms: self.records_copied_ms, ..Self::default() };
+        *self = Self { records: self.records.take(), ..Self::default() };
     }
 
     pub(super) fn is_quiet(&self) -> bool {
@@ -101,12 +101,12 @@ impl Space {
         self.count = Some(Count { contents, coverage, unrecognized_keys });
         self.is_saved &= is_empty;
         result?;
-        let is_early = orders.copies_early && only_waits && self.is_quiet && self.records_copied_ms.is_none();
+        let is_early = orders.copies_early && only_waits && self.is_quiet && self.records.is_none();
         if is_early || (is_empty && !self.is_saved) {
             if !is_empty {
                 drain.forget_keys();
             }
-            self.records_copied_ms = Some(drain.copy_settings(Some(self.records_copied_ms.unwrap_or(0))).await?);
+            self.records = Some(drain.copy_settings(self.records.as_ref().or(Some(&Copied::default()))).await?);
             (self.has_copied_settings, self.is_saved) = (true, is_empty);
         } else if only_waits && !self.has_copied_settings {
             drain.copy_settings(None).await?;

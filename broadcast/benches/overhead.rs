@@ -2,6 +2,10 @@
 //!
 //! `cargo bench --features nats,rabbitmq [-- ROUNDS [TEXT]]`, where TEXT selects rows. Each round runs both sides back to
 //! back, in alternating order. The result is the median of the rounds' ratios.
+//!
+//! The manual's figures are from 21 rounds against `async-nats` on NATS 2.9.10 with file storage, and against `lapin` on
+//! RabbitMQ 3.10.8. The client and the server share two cores. Both sides confirm every publish and have one subscriber
+//! with the same prefetch and acknowledgements, but the bare loop has no retries, timeouts or gap detection.
 
 #![allow(clippy::unwrap_used, reason = "a benchmark")]
 

@@ -28,6 +28,32 @@
 //! [`sim::search`] tries many seeds and returns the first failure. [`Plan`] and [`World`] are the lower-level API: a plan
 //! describes a run as data, and a world executes it.
 //!
+//! # Traces
+//!
+//! | In the trace | Means |
+//! | --- | --- |
+//! | `m16`, `t0`, `g0`, `fault 2` | A message, topic, group or fault, numbered as in the plan |
+//! | `delivery 1.0` | Delivery 0 in process 1 of that service; each restart is a new process |
+//! | `connection 0` | A TCP connection, with the same number at both ends |
+//! | An indented line | A change to the broker's data, made by the command above it |
+//!
+//! `flota-sim run --json` prints one line per seed, with its `ok`, `hash` and any failed `invariant`, and then a summary line.
+//! The first interrupt prints the summary, and a second exits immediately.
+//!
+//! Equal trace hashes mean identical runs. `sim/compare-hashes.sh OLD_BINARY NEW_BINARY` compares two builds.
+//!
+//! # How the model broker is checked
+//!
+//! A differential test runs generated command sequences on the model and on each real server that is installed, allowing for
+//! the known differences between Valkey 8.1 and 9.1. It compares every reply, which clients block and wake, and the final data.
+//! It does not compare the values of generated ids, small differences in idle times and TTLs, hash iteration order, or the parts
+//! of `INFO` and `CLIENT LIST` that describe the process.
+//!
+//! ```sh
+//! sim/servers.sh target/servers    # installs the servers with micromamba; Redis 7.0 comes from PATH
+//! FLOTA_SERVERS=$PWD/target/servers cargo test -p flota-sim --test sim differential -- --nocapture
+//! ```
+//!
 //! # Features
 //!
 //! | Feature | Default | Adds |

@@ -205,6 +205,7 @@ fn scenarios(mutant: Mutant) -> Vec<AnyScenario> {
         Some(72) => vec![AnyScenario::Replicated],
         Some(73) => vec![AnyScenario::ShortDelays],
         Some(74 | 75) => vec![AnyScenario::Planned],
+        _ if mutant == Mutant::DrainReusesKeys => vec![AnyScenario::Planned],
         _ if matches!(mutant, Mutant::ListAwaitsTurn | Mutant::CensusSparesDead) => vec![AnyScenario::CrowdQueues],
         Some(76 | 77) => vec![AnyScenario::Crowd],
         Some(78) => vec![AnyScenario::Workers],

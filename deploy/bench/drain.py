@@ -4,7 +4,12 @@
 Set FLOTA_BIN to a release build. Needs redis-server. Prints each time, and the ratio of the medians, as JSON.
 
 One broker drains into two, all with an append-only file. The broker has an old drain mark, so the drain does not wait
-for producers. The 2 s that it waits after the withdrawal are subtracted, so that only work is compared.
+for producers. The 2 s that it waits after the withdrawal are subtracted, so that only work is compared. One run on a
+virtual machine with two cores:
+
+    Data                 100,000   1,000,000   Ratio
+    job records          7.3 s     80 s        11.0
+    scheduled messages   8.0 s     83 s        10.3
 """
 
 import argparse

@@ -6,10 +6,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-#[cfg(feature = "lists")]
 use super::keys::Scan;
 use super::namespaces::Namespaces;
 use super::pipeline::try_all;
+#[cfg(feature = "lists")]
 use super::{Access, Admin};
 use super::{Broker, parse, words};
 use crate::driver::client::Error;

@@ -1,15 +1,16 @@
 //! `flota drain`: retires a broker without losing messages.
 
+mod check;
+
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use flota_core::driver::on_stop::explain;
-use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Error, Fit, Left, LeftKind};
+use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Error, Left, LeftKind};
 use flota_core::key::adopted_stream;
 use flota_core::op::{OpError, RejectReason};
 use flota_tokio::Endpoint;
 use serde::Serialize;
-use serde_json::json;
 
 use crate::args::DrainArgs;
 use crate::error::{End, Failure, Outcome};
@@ -52,12 +53,9 @@ pub(crate) async fn run(args: &DrainArgs) -> Outcome {
             return Ok(End::Done);
         }
         if args.check {
-            let fit = admin.drain_fit(address, &args.with).await.map_err(|why| match why {
-                Error::LastBroker(_) => Failure::new("no_room", "no available broker would remain"),
-                _ => Failure::new("drain", format!("cannot tell whether the data fits: {why}")),
-            })?;
+            let outcome = check::run(args, &admin).await;
             fleet.client.close(CLOSE).await?;
-            return print_fit(args, fit);
+            return outcome;
         }
         if args.dry_run {
             let preview = admin.preview_drain(address, &args.prefixes).await.map_err(fail)?;
@@ -185,25 +183,6 @@ fn is_outage(error: &Error) -> bool {
 
 fn is_capped(now: &Drained, coverage: &Coverage) -> bool {
     now.left.iter().any(|left| coverage.lag_is_lower_bound(&left.topic, left.group.as_deref()))
-}
-
-fn print_fit(args: &DrainArgs, fit: Fit) -> Outcome {
-    let names: Vec<String> = [&args.address]
-        .into_iter()
-        .chain(args.with.iter().filter(|other| **other != args.address))
-        .map(Endpoint::to_string)
-        .collect();
-    let verb = if fit.fits() { "fits" } else { "does not fit" };
-    let text = format!("the data of {} {verb}: {}", names.join(", "), fit.describe());
-    if args.json {
-        output::json(
-            &json!({"addresses": names, "fits": fit.fits(), "needed_bytes": fit.needed, "room_bytes": fit.room}),
-        )?;
-    } else if fit.fits() {
-        output::line(&text)?;
-    }
-    let hint = "let consumers catch up, raise maxmemory, or remove fewer brokers";
-    if fit.fits() { Ok(End::Done) } else { Err(Failure::new("no_room", text).hint(hint)) }
 }
 
 fn print_preview(args: &DrainArgs, preview: &DrainPreview, coverage: &Coverage) -> Result<(), Failure> {

@@ -185,7 +185,10 @@ impl Shutdown {
         let is_late = timeout(limit, drain.run(&mut host)).await.is_err();
         let at_least = if is_late && drain.moved() > 0 { "at least " } else { "" };
         let moved = format!("{at_least}{}", count(drain.moved(), "message"));
-        let late = || format!("the drain did not finish in {limit:?}, so allow more time with --drain-on-stop");
+        let late = || match drain.lack_of_room() {
+            Some(fit) => format!("the drain did not finish in {limit:?}, and needs more room: {}", fit.describe()),
+            None => format!("the drain did not finish in {limit:?}, so allow more time with --drain-on-stop"),
+        };
         let (reason, are_peers_silent) = (host.explain(&drain).or_else(|| is_late.then(late)), peers.are_silent());
         let verdict = drain.finish(&mut host).await;
         let doubt = match verdict {

@@ -1,6 +1,6 @@
 //! Targets that have little memory, or begin to drain themselves.
 
-use super::{MARK, numbered, on, start_drain, topic};
+use super::{MARK, SILENT_DRAIN, numbered, on, start_drain, topic};
 use crate::support::{Redis, eventually, require_redis, run, stream_of};
 
 /// A server of 32 MiB, of which another application uses `mebibytes`.
@@ -51,6 +51,18 @@ fn a_backlog_that_does_not_fit_is_reported_first_and_leaves_room_for_sends() {
 }
 
 #[test]
+fn a_drain_that_ends_while_it_moves_says_that_it_lacks_room() {
+    require_redis!();
+    let (leaving, staying) = (Redis::start(), limited(18));
+    on(&leaving.address(), &["send", "a", "x", "--key", "customer"], "");
+    send_kilobytes(&leaving, 14_000, &[]);
+    // The lock holds the drain after its first topic.
+    staying.ask(&["SET", &format!("streaming:mq:reordering:{}", stream_of("a")), "another drain"]);
+    let said = start_drain(&leaving, &[&staying], "20s").ended_after(SILENT_DRAIN);
+    assert!(said.code() == 1 && said.err.contains("needs more room") && !said.err.contains("more time"), "{said:?}");
+}
+
+#[test]
 fn check_adds_up_the_brokers_that_leave() {
     require_redis!();
     let mut servers = [limited(9), limited(9), limited(9)];
@@ -72,6 +84,33 @@ fn check_adds_up_the_brokers_that_leave() {
 }
 
 #[test]
+fn check_counts_a_backlog_for_each_group_that_cannot_share_it() {
+    require_redis!();
+    let (leaving, staying) = (Redis::start(), limited(0));
+    let (address, fleet) = (leaving.address(), format!("{},{}", leaving.address(), staying.address()));
+    let shop = |words: &[&str]| on(&address, &[words, &["--namespace", "shop"]].concat(), "");
+    let needed = || run(&["drain", &address, "--check", "--json", "--broker", &fleet], b"").json()[0].clone();
+    send_kilobytes(&leaving, 4_000, &["--namespace", "shop"]);
+    for group in ["a", "b", "c"] {
+        shop(&["consume", "t", "-g", group, "--max", "1"]);
+    }
+    let shared = needed()["needed_bytes"].as_u64().unwrap();
+    assert!((4_000_000..6_000_000).contains(&shared), "{shared}");
+
+    shop(&["consume", "t", "-g", "a", "--max", "3999"]);
+    let (copied, before) = (needed()["needed_bytes"].as_u64().unwrap(), staying.info("memory", "used_memory"));
+    staying.ask(&["CONFIG", "SET", "maxmemory", "10mb"]);
+    assert_eq!(needed()["fits"], false);
+    let preview = run(&["drain", &address, "--dry-run", "--namespace", "shop", "--broker", &fleet], b"").succeeded();
+    assert!(preview.err.contains("does not fit"), "{preview:?}");
+
+    staying.ask(&["CONFIG", "SET", "maxmemory", "32mb"]);
+    start_drain(&leaving, &[&staying], "1h").ended().succeeded();
+    let used = staying.info("memory", "used_memory") - before;
+    assert!(used > shared * 3 / 2 && copied.abs_diff(used) < used / 4, "estimated {copied}, used {used}");
+}
+
+#[test]
 fn a_target_that_has_begun_to_drain_gets_no_duplicates() {
     require_redis!();
     let (leaving, target) = (Redis::start(), Redis::start());
@@ -87,4 +126,24 @@ fn a_target_that_has_begun_to_drain_gets_no_duplicates() {
     target.ask(&["DEL", &lock]);
     assert_eq!(announcer.ended().code(), 1);
     assert_eq!(topic(&format!("{},{}", leaving.address(), target.address()), "b")["scheduled"], 50);
+}
+
+#[test]
+fn a_drain_waits_for_the_lock_of_another_that_has_the_same_address() {
+    require_redis!();
+    let (leaving, target) = (Redis::start(), Redis::start());
+    leaving.ask(&["SET", "streaming:mq:store", "0123456789abcdef"]);
+    on(&leaving.address(), &["send", "a", "x", "--key", "customer"], "");
+    on(&leaving.address(), &["send", "b", "x"], "");
+    let lock = format!("streaming:mq:reordering:{}", stream_of("a"));
+    target.ask(&["SET", &lock, &leaving.address()]);
+    let announcer = start_drain(&leaving, &[&target], "1h");
+    eventually(|| length(&leaving, "a"), |left| *left == 0);
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    assert_eq!(length(&leaving, "b"), 1);
+
+    // An earlier drain of the same store has left this one.
+    target.ask(&["SET", &lock, "0123456789abcdef"]);
+    announcer.ended().succeeded();
+    assert_eq!(length(&target, "b"), 1);
 }

@@ -12,6 +12,7 @@ mod adopted;
 mod backlog;
 pub(super) mod container;
 mod courier;
+mod fit;
 mod inventory;
 mod item;
 mod moving;
@@ -35,12 +36,12 @@ use alloc::vec::Vec;
 use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 
+pub use self::fit::Fit;
 use self::inventory::{Inventory, Topic};
 use self::order::Unordered;
 pub use self::preview::DrainPreview;
 use self::records::Copied;
 pub(super) use self::replicas::{PROMOTION_NOTICE_MS, Replicas};
-pub use self::room::Fit;
 use self::settings::Settings;
 use self::targets::{History, Targets};
 use self::walk::Walks;
@@ -143,7 +144,8 @@ pub struct Drain {
     may_be_recorded: AtomicBool,
     /// The markers of the streams that are adopted on the other brokers, once they were scanned.
     peer_markers: Mutex<Option<Vec<key::Key>>>,
-    has_checked_fit: AtomicBool,
+    /// The comparison made before the first move, if the targets have memory limits.
+    fit: Mutex<Option<Fit>>,
     walks: Walks,
     history: Mutex<History>,
     unordered: Mutex<Unordered>,
@@ -291,7 +293,7 @@ impl Drain {
             has_disconnected: AtomicBool::new(false),
             may_be_recorded: AtomicBool::new(true),
             peer_markers: Mutex::new(None),
-            has_checked_fit: AtomicBool::new(false),
+            fit: Mutex::new(None),
             walks: Walks::new(),
             history: Mutex::new(History::default()),
             unordered: Mutex::new(Unordered::default()),

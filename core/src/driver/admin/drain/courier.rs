@@ -30,8 +30,6 @@ const RECOVERY_CHECKS: u32 = 20;
 const FRESH_MARK_MS: u64 = 1_000;
 /// A target's mark is read before a copy, unless it was read this recently. A copy behind an old mark would be a duplicate.
 const RECENT: Duration = Duration::from_millis(100);
-/// What a server needs for a message besides its contents, in bytes.
-const OVERHEAD: usize = 100;
 /// A topic is small if it has less than a page of messages, with fewer bytes than this.
 const SMALL_BYTES: usize = 64 * 1024;
 
@@ -254,7 +252,7 @@ impl<'a> Courier<'a> {
 
     /// Fails if a target has no room for `items`, or has begun to drain.
     async fn admit(&self, index: usize, items: &[Item]) -> Result<(), Error> {
-        let (target, bytes) = (self.targets.at(index), items.iter().map(|item| item.bytes() + OVERHEAD).sum::<usize>());
+        let (target, bytes) = (self.targets.at(index), items.iter().map(Item::memory).sum::<usize>());
         // A large backlog that has used up the room must not strand the small topics behind it.
         let is_small = self.current.read.0 < PAGE && self.current.read.1 < SMALL_BYTES;
         if !target.reserve(bytes as u64, if is_small { Room::takes_remainder } else { Room::takes_messages }).await? {

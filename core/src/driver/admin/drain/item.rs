@@ -10,6 +10,9 @@ use crate::reply::{StreamId, Writer};
 use crate::topic::run::{self, Run};
 use crate::topic::stored::{self, Times};
 
+/// What a server needs for a message besides its contents, in bytes.
+const OVERHEAD: usize = 100;
+
 #[derive(Clone)]
 pub(super) struct Item {
     /// Identifies the message on the source: an entry id, a bucket item or a list element.
@@ -104,6 +107,11 @@ impl Item {
     /// When the message was first stored, if the copy records it.
     pub(super) fn origin(&self) -> Option<StreamId> {
         self.field("origin").filter(|_| !self.is_opaque).and_then(|id| StreamId::parse(id))
+    }
+
+    /// An estimate of the bytes that a copy takes on a server.
+    pub(super) fn memory(&self) -> usize {
+        self.bytes() + OVERHEAD
     }
 
     pub(super) fn is_foreign(&self) -> bool {

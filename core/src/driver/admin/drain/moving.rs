@@ -93,7 +93,7 @@ impl Drain {
         let (store, now_ms) = (&source.store().await?, source.now_ms().await?);
         let (inventory, settings) = &self.merged_inventory(source, now_ms).await?;
         if inventory.has_data() {
-            self.check_fit(source, &targets).await;
+            self.check_fit(source, &targets, inventory, now_ms).await;
         }
         super::tracked::copy_marks(source, &targets, &inventory.marks).await?;
         let courier = Courier::new(self, source, settings, targets);

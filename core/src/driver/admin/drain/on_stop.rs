@@ -16,7 +16,7 @@ pub use self::policy::{Obstacle, Verdict};
 use self::space::Space;
 use super::Drained;
 use crate::config::Endpoint;
-use crate::driver::admin::{Admin, Coverage, KeySpace};
+use crate::driver::admin::{Admin, Coverage, Fit, KeySpace};
 use crate::driver::client::Error;
 
 /// The time after which every producer has noticed the drain mark.
@@ -118,6 +118,12 @@ impl StopDrain {
     #[must_use]
     pub fn obstacle(&self) -> Option<&Obstacle> {
         self.policy.obstacle()
+    }
+
+    /// The figures of a key space whose data did not fit on the other brokers when its move began.
+    #[must_use]
+    pub fn lack_of_room(&self) -> Option<Fit> {
+        self.spaces.values().filter_map(Space::fit).find(|fit| !fit.fits())
     }
 
     /// Whom the drain is waiting for, and until when.

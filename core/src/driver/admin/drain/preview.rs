@@ -29,11 +29,7 @@ impl Admin {
         let drain = prefixes.iter().fold(Drain::new(self, broker), Drain::with_prefix);
         let source = drain.source().await?;
         let targets = Targets::find(&drain, &source).await?;
-        let preview = drain.preview(&source).await?;
-        if !preview.contents.left.is_empty() {
-            drain.check_fit(&source, &targets).await;
-        }
-        Ok(preview)
+        drain.preview(&source, Some(&targets)).await
     }
 
     /// Lists the unprocessed messages on a broker. Unlike [`preview_drain`](Self::preview_drain), this needs no other
@@ -44,14 +40,17 @@ impl Admin {
     /// [`Error::NoSuchBroker`] if the broker is unknown or not ready, and when it does not respond.
     pub async fn broker_contents(&self, broker: &Endpoint) -> Result<DrainPreview, Error> {
         let drain = Drain::new(self, broker);
-        drain.preview(&drain.source().await?).await
+        drain.preview(&drain.source().await?, None).await
     }
 }
 
 impl Drain {
-    async fn preview(&self, source: &Broker) -> Result<DrainPreview, Error> {
+    async fn preview(&self, source: &Broker, targets: Option<&Targets>) -> Result<DrainPreview, Error> {
         let now_ms = source.now_ms().await?;
         let inventory = Inventory::take(self, source, now_ms).await?;
+        if let Some(targets) = targets.filter(|_| inventory.has_data()) {
+            self.check_fit(source, targets, &inventory, now_ms).await;
+        }
         let has_list_queues = !inventory.queues.found.is_empty();
         let contents =
             Drained { unheard: HEARD, ..self.contents(source, inventory, &Settings::default(), now_ms).await? };

@@ -103,7 +103,7 @@ impl Drain {
         Ok((inventory, settings))
     }
 
-    async fn read_settings(&self, source: &Broker, topics: Vec<&str>) -> Result<Settings, Error> {
+    pub(super) async fn read_settings(&self, source: &Broker, topics: Vec<&str>) -> Result<Settings, Error> {
         let mut settings = Settings::default();
         if topics.is_empty() {
             return Ok(settings);

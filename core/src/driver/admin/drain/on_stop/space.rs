@@ -7,7 +7,7 @@ use super::Count;
 use super::policy::Orders;
 use crate::config::Endpoint;
 use crate::driver::admin::drain::records::Copied;
-use crate::driver::admin::{Admin, Drain};
+use crate::driver::admin::{Admin, Drain, Fit};
 use crate::driver::client::Error;
 use crate::mutant::Mutant;
 use crate::output::UnreadyReason;
@@ -53,6 +53,10 @@ impl Space {
 
     pub(super) fn pages(&self) -> u32 {
         self.drain.as_ref().map_or(0, |drain| drain.walks.pages())
+    }
+
+    pub(super) fn fit(&self) -> Option<Fit> {
+        *self.drain.as_ref()?.fit.lock()
     }
 
     pub(super) fn failover_of(&self, address: &Endpoint) -> Option<String> {

@@ -99,6 +99,8 @@ class Replicas(PodTestCase):
         ]:
             self.assertIn(problem, self.upgrade(values, check=False).stderr)
         self.upgrade({"replicaCount": 3})
+        self.assertIn("would strand the messages of flota-2", self.helm("rollback", "flota", 1, check=False).stderr)
+        self.helm("rollback", "flota", 2)
 
     def reinstall(self):
         """All pods restart at once, and their Services get other addresses."""

@@ -94,10 +94,11 @@ persistence:
   whenDeleted: Retain
 
 # Gives each of the replicaCount brokers a replica, and runs three Sentinels. See docs/replication.md.
-# Broker N is the StatefulSet NAME-N, and each pod gets a Service with a cluster IP. drain and podManagementPolicy do not
-# apply. Helm needs permission to list volume claims, and refuses to switch this on or off or to lower replicaCount.
-# To remove the last broker N, run `flota drain --move` on its primary, delete its StatefulSet and its two claims, and then
-# lower replicaCount. To change the password, port or TLS, delete all pods of brokers and Sentinels together afterwards.
+# Broker N is the StatefulSet NAME-N, and each pod gets a Service with a cluster IP. Of drain, only checkScaleIn applies,
+# and podManagementPolicy does not. Helm needs permission to list volume claims, and refuses to switch this on or off or to
+# lower replicaCount. To remove the last broker N, run `flota drain --move` on its primary, then
+# `kubectl delete statefulsets,services,pvc --selector=app.kubernetes.io/instance=RELEASE,flota/broker=N`, and lower
+# replicaCount. To change the password, port or TLS, delete all pods of brokers and Sentinels together afterwards.
 replication:
   enabled: false
   # The two servers of a broker, and the three Sentinels, must run on nodes that differ in this label.

@@ -25,7 +25,7 @@
     {{- if and (ne (empty $number) (empty $replicated)) (ne (get $labels "flota/state") "drained") -}}
       {{- fail (printf "replication.enabled cannot change, because no broker would serve the messages of %s: install a second release, and remove this one and its claims when its queues are empty" $object) -}}
     {{- else if and $number (ge (atoi $number) $count) -}}
-      {{- fail (printf "replicaCount=%d would strand the messages of %s, because brokers with replicas do not drain when they stop: keep the number, or first run `flota drain --move` on that broker and delete its StatefulSet and claims" $count $object) -}}
+      {{- fail (printf "replicaCount=%d would strand the messages of %s, because brokers with replicas do not drain when they stop: keep the number, or first run `flota drain --move` on that broker and delete its StatefulSet, Services and claims" $count $object) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

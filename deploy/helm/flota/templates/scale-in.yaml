@@ -94,7 +94,16 @@ spec:
 
 {{- $mode := .Values.drain.checkScaleIn | default "auto" }}
 {{- $size := ternary .Values.autoscaling.maxReplicas .Values.replicaCount .Values.autoscaling.enabled | int }}
-{{- if and .Values.drain.enabled $size (ne $mode "never") (not (include "flota.replicated" .)) }}
+{{- if eq $mode "never" }}
+{{- else if include "flota.replicated" . }}
+  {{- /* `helm upgrade` has the checks of _replication_checks.tpl, whose lookups a rollback and Argo CD do not run. */}}
+  {{- if eq $mode "always" }}
+    {{- include "flota.scaleInHook" (list . "pre-upgrade" $size (list "replicated")) }}
+  {{- end }}
+  {{- if lookup "v1" "Pod" .Release.Namespace "" }}
+    {{- include "flota.scaleInHook" (list . "pre-rollback" $size (list "replicated")) }}
+  {{- end }}
+{{- else if and .Values.drain.enabled $size }}
   {{- $leaving := include "flota.leaving" (list . $size) | fromJsonArray }}
   {{- if $leaving }}
     {{- range (first (include "flota.fleet" . | fromJson).containers).env }}

@@ -3,7 +3,8 @@
 import json
 
 from load import Load
-from pods import NODE, PodTestCase
+from pods import NODE, ON_NODE, PodTestCase
+from support import json_lines
 
 BROKERS = ("flota-0", "flota-1", "flota-2")
 DRAINED, KEPT = "the server can be stopped", "restarts with its volume"
@@ -35,6 +36,24 @@ class RestartTest(PodTestCase):
             self.assertIn(KEPT, log.stdout())
         self.assertEqual(self.claim_states(), ["in-use"] * 3)
         load.verify()
+
+    def test_a_restarting_broker_announces_down_unless_it_has_list_queues(self):
+        self.install({"replicaCount": 2})
+        self.wait_for_rollout()
+        load = Load(self)
+        addresses = [self.get("pod", pod)["status"]["podIP"] + ":6379" for pod in BROKERS[:2]]
+        listening = ("exec", "load", "--", "env", "--unset=FLOTA_BOOTSTRAP", "flota")
+        self.kubectl(*listening, "push", "queue", "{}", f"--broker={addresses[0]}")
+        watcher = self.start(*ON_NODE, "kubectl", "--namespace", self.namespace, *listening, "watch", "--json")
+
+        def brokers(event):
+            return {change["address"] for change in json_lines(watcher.stdout()) if change["event"] == event}
+
+        self.wait_for(lambda: brokers("announced") == set(addresses), "the watcher hears no announcement")
+        for pod in BROKERS[:2]:
+            self.assertIn(KEPT, self.stop(pod, "delete", f"pod/{pod}"))
+        self.assertEqual(brokers("withdrawn"), {addresses[1]})
+        self.assertEqual(load.flota("pop", "queue", "--max=1").strip(), "{}")
 
     def test_a_pod_drains_if_it_is_evicted_or_deleted_with_its_claim(self):
         self.install({"replicaCount": 2})

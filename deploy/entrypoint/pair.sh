@@ -27,6 +27,7 @@ run_paired() {
   read_own_ip "$1" "${server_hosts[@]}"
   peer_ip=${ip_of[${server_hosts[0]}]}
   [[ $peer_ip != "$own_ip" ]] || peer_ip=${ip_of[${server_hosts[1]}]}
+  watch_addresses &
   run_broker "$(first_program redis-server valkey-server)"
 }
 
@@ -34,8 +35,8 @@ run_paired() {
 prepare_pair() {
   local login=nopass
   [[ -z $password ]] || login=#$(printf %s "$password" | sha256sum | cut -c 1-64)
-  server_config+=("user $REPLICATION_USER on $login ~* &* +@all -module")
-  setting masteruser "$REPLICATION_USER"
+  server_config+=("user $replication_user on $login ~* &* +@all -module")
+  setting masteruser "$replication_user"
   secret_setting masterauth "${password:-none}"
   setting replicaof "$peer_ip" "$listen_port"
   setting replica-priority 0
@@ -113,5 +114,5 @@ sentinels_reply() {
 
 ask_own() {
   REDISCLI_AUTH=${password:-none} timeout "$REPLY_SECONDS" "${client_command[0]}" -s "$(probe_socket)" \
-    --user "$REPLICATION_USER" "$@" 2>/dev/null || true
+    --user "$replication_user" "$@" 2>/dev/null || true
 }

@@ -1,12 +1,14 @@
 # shellcheck shell=bash disable=SC2154,SC2034 # Shares variables with server.sh, tls.sh, data.sh and pair.sh.
 # Runs one of the three Sentinels of the chart. All Sentinels and servers have one port, password and certificate, and host
-# names whose addresses do not change while any of them runs.
+# names whose addresses rarely change. Each of them exits when one does, and its container restarts.
 
 readonly QUORUM=2
 # With less, Sentinel may never replace a primary that has restarted as a replica.
 readonly DOWN_AFTER_SECONDS=4
-# Sentinel sends CONFIG REWRITE in one transaction with REPLICAOF, so the ACL lock would abort every failover.
-readonly REPLICATION_USER=replication
+readonly RESOLVE_SECONDS=15
+# Sentinel sends CONFIG REWRITE in one transaction with REPLICAOF, so the ACL lock would abort every failover. Each broker
+# has a user of its own, so that an outdated address cannot make a server copy the data of another broker.
+replication_user=''
 own_ip='' sentinel_hosts=() broker_name='' server_hosts=()
 declare -A ip_of=()
 
@@ -38,18 +40,22 @@ run_sentinel() {
   printf '%s\n' "${server_config[@]}" >"$file.new"
   sync "$file.new"
   mv "$file.new" "$file"
+  watch_addresses &
   exec "$(first_program redis-server valkey-server)" "$file" --sentinel
 }
 
 # configure_monitor FILE BROKER: keeps only the primary and the epochs of the last run. A new installation gives the servers
 # other addresses, so comments, which Sentinel preserves, record the host behind each address.
 configure_monitor() {
-  local primary host epoch
+  local ip primary host epoch
   read_broker "$2"
-  primary=$(stored "$1" "# host $(stored "$1" "sentinel monitor $broker_name" none)" none)
+  ip=$(stored "$1" "sentinel monitor $broker_name" none)
+  primary=$(stored "$1" "# host $ip" none)
+  # The other Sentinels may have named an address that this one had not resolved yet.
+  [[ $primary != none || $ip != "${ip_of[${server_hosts[1]}]}" ]] || primary=${server_hosts[1]}
   [[ $primary == "${server_hosts[1]}" ]] || primary=${server_hosts[0]}
   setting sentinel monitor "$broker_name" "${ip_of[$primary]}" "$listen_port" "$QUORUM"
-  setting sentinel auth-user "$broker_name" "$REPLICATION_USER"
+  setting sentinel auth-user "$broker_name" "$replication_user"
   secret_setting "sentinel auth-pass $broker_name" "${password:-none}"
   setting sentinel down-after-milliseconds "$broker_name" $((DOWN_AFTER_SECONDS * 1000))
   setting sentinel failover-timeout "$broker_name" 10000
@@ -89,6 +95,7 @@ read_broker() {
   [[ $1 =~ ^([A-Za-z0-9._-]+)=([^,]+),([^,]+)$ && ${BASH_REMATCH[2]} != "${BASH_REMATCH[3]}" ]] ||
     refuse "${1@Q} does not name a broker and its two servers" "use NAME=HOST,HOST"
   broker_name=${BASH_REMATCH[1]} server_hosts=("${BASH_REMATCH[@]:2}")
+  replication_user=replication-$broker_name
   resolve "${server_hosts[@]}"
 }
 
@@ -104,5 +111,20 @@ resolve() {
     found=$(getent --no-addrconfig ahosts -- "$host") ||
       refuse "cannot resolve ${host@Q}" "check that this Service exists, and that the pod can reach the cluster's DNS"
     ip_of[$host]=${found%% *}
+  done
+}
+
+# Stops the main process when an address has changed. After a new installation, DNS caches give the old ones at first.
+watch_addresses() {
+  local host found turn=0
+  while sleep 1 && is_running $$; do
+    ((++turn % RESOLVE_SECONDS == 0)) || continue
+    for host in "${!ip_of[@]}"; do
+      if found=$(getent --no-addrconfig ahosts -- "$host") && [[ $'\n'$found != *$'\n'"${ip_of[$host]} "* ]]; then
+        log "stopping for a restart, because the address of $host has changed from ${ip_of[$host]} to ${found%% *}"
+        kill -s TERM $$
+        return
+      fi
+    done
   done
 }

@@ -1,6 +1,7 @@
 """The chart's brokers with replicas, on real pods with a password, mutual TLS and kube-proxy."""
 
 import json
+import time
 
 import pods_backup
 from load import Load
@@ -33,7 +34,7 @@ class Replicas(PodTestCase):
             self.wait_for_pairs()
             traffic.wait_for_traffic()
         traffic.verify()
-        for step in (self.reinstall, self.resize):
+        for step in (self.reinstall, self.replace_service, self.resize):
             step()
             self.wait_for_pairs()
         backlog.add_backlog(500)
@@ -109,6 +110,21 @@ class Replicas(PodTestCase):
         self.assert_not_installed(REPLICATED | {"replicaCount": 1}, "PersistentVolumeClaim data-flota-1-0")
         self.assert_not_installed({}, "replication.enabled cannot change")
         self.install(REPLICATED)
+        # DNS can give the old addresses for 30 s. A pod that got one restarts within 15 s more, even if it is ready.
+        time.sleep(50)
+
+    def replace_service(self):
+        """A running primary gets another address."""
+
+        def restarts():
+            pods = self.get("pods", "flota-0-0", "flota-0-1", *(f"flota-sentinel-{number}" for number in range(3)))
+            return [pod["status"]["containerStatuses"][0]["restartCount"] for pod in pods["items"]]
+
+        service, before = self.get("service", self.primary(0)), restarts()
+        # Kubernetes does not allocate the lowest addresses by itself.
+        service["spec"] |= {"clusterIP": "10.96.0.2", "clusterIPs": ["10.96.0.2"]}
+        self.kubectl("replace", "--force", "-f-", stdin=json.dumps(service))
+        self.wait_for(lambda: all(map(int.__gt__, restarts(), before)), "a pod keeps the old address")
 
     def assert_not_installed(self, values, problem):
         with self.assertRaisesRegex(AssertionError, problem):

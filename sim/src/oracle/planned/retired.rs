@@ -191,7 +191,10 @@ impl Retired {
     fn is_excused(&self, item: Item, state: &ItemState, scene: &Scene<'_>) -> bool {
         let Some(&(server, _, stored)) = state.stores.last() else { return false };
         let Some(pair) = self.planned.pair_of(server) else { return false };
-        if scene.ledger.is_replicated(item, scene.plan) && !pair.has_second {
+        // The promise is that of the broker that confirmed the send. A resend may have gone to another one.
+        let confirmed_by = state.done.as_ref().and_then(|(_, result)| result.as_ref().ok()?.broker);
+        let confirming = confirmed_by.and_then(|server| self.planned.pair_of(server)).unwrap_or(pair);
+        if scene.ledger.is_replicated(item, scene.plan) && !confirming.has_second {
             return false;
         }
         let is_keyed = work(item, scene).is_some_and(|work| work.key.is_some());

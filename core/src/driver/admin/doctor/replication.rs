@@ -107,23 +107,22 @@ impl ReplicaChecks {
         for primary in snapshot.brokers.iter().filter(|broker| broker.state.was_read()) {
             targets.extend(replicas(primary).map(|(replica, _)| (replica, &primary.address)));
         }
-        let is_omitted = |listed: &&Endpoint| snapshot.brokers.iter().all(|broker| broker.address != **listed);
+        // A name that stands for several servers is no member, because their addresses have replaced it.
+        let members = admin.client.inspect().await.map(|state| state.fleet).unwrap_or_default();
+        let is_omitted = |listed: &&Endpoint| {
+            members.iter().any(|member| member.address == **listed && !member.leaving)
+                && snapshot.brokers.iter().all(|broker| broker.address != **listed)
+        };
         targets.extend(options.config().brokers.iter().filter(is_omitted).map(|listed| (listed.clone(), listed)));
         let read = async |(address, like): (&Endpoint, &&Endpoint)| {
             let read = within(admin, read_replica(connect, options.for_replica(like, address), address)).await;
             read.unwrap_or_else(|| Err("it did not answer in time".into())).map_err(|why| (address.clone(), why))
         };
-        let has_replication = snapshot
-            .brokers
-            .iter()
-            .any(|broker| number(broker, "repl_backlog_active") != Some(0) && broker.state.was_read());
         let mut by_process = BTreeMap::new();
         self.findings.clear();
         for result in join_all(targets.iter().map(read).collect()).await {
             match result {
                 Ok(server) => drop(by_process.insert(field(&server, "run_id").map(String::from), server)),
-                // The fleet also omits a name that stands for several primaries.
-                Err((Endpoint::Name(..), _)) if !has_replication => {}
                 Err((address, why)) => {
                     let hint = "check there that maxmemory-policy is noeviction and persistence is on";
                     self.findings.push(Finding::skipped(&format!("the replica {address}"), &why, hint));

@@ -92,6 +92,17 @@ impl Replicas {
 
     /// Waits until every replica has the client's writes to `broker`. Returns false if one does not confirm them in time.
     pub(super) async fn confirm(self, broker: &Broker) -> Result<bool, Error> {
+        let is_confirmed = self.wait(broker).await?;
+        if !is_confirmed || !self.is_replicated() {
+            return Ok(is_confirmed);
+        }
+        // A replica that has joined since the count can be promoted too, so it must still be there and confirm.
+        let now = Self::of(broker, Some(self)).await?;
+        let joined = now.joins.zip(self.joins).map_or(0, |(now, before)| now.saturating_sub(before));
+        Ok(joined == 0 || (now.connected >= self.connected.saturating_add(joined) && now.wait(broker).await?))
+    }
+
+    async fn wait(self, broker: &Broker) -> Result<bool, Error> {
         if self.connected == 0 {
             return Ok(true);
         }

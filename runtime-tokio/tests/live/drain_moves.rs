@@ -1,5 +1,7 @@
 //! A move is invisible to consumers, whatever the other brokers know about the topic.
 
+mod on_stop;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;

@@ -161,11 +161,16 @@ impl Admin {
         if satisfied || timeout.is_zero() {
             return Ok(satisfied);
         }
-        let mut changed = pin!(self.client.until(wanted));
+        Ok(self.within(timeout, self.client.until(wanted)).await.transpose()?.is_some())
+    }
+
+    /// `None` if `work` takes longer than `timeout`.
+    pub(super) async fn within<T>(&self, timeout: Duration, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = pin!(work);
         let mut timer = pin!(self.client.inbox().push_with_ticket(|ticket| Message::WakeAt { after: timeout, ticket }));
-        poll_fn(|cx| match changed.as_mut().poll(cx) {
-            Poll::Ready(result) => Poll::Ready(result.map(|()| true).map_err(Error::from)),
-            Poll::Pending => timer.as_mut().poll(cx).map(|_| Ok(false)),
+        poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Ready(result) => Poll::Ready(Some(result)),
+            Poll::Pending => timer.as_mut().poll(cx).map(|_| None),
         })
         .await
     }

@@ -4,9 +4,6 @@ use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use core::future::poll_fn;
-use core::pin::pin;
-use core::task::Poll;
 use core::time::Duration;
 
 use super::brokers::answers;
@@ -17,7 +14,6 @@ use super::permissions::{self, Access};
 use super::settings::{self, Settings};
 use crate::driver::admin::scope::join_all;
 use crate::driver::admin::{Admin, Broker, BrokerSnapshot, Snapshot, TopicKind, TopicSnapshot, words};
-use crate::driver::message::Message;
 use crate::id::BrokerId;
 use crate::reply::Reply;
 
@@ -129,11 +125,5 @@ async fn probe_topic(broker: &Broker, state: &BrokerSnapshot, topic: &TopicSnaps
 
 /// `None` if `work` takes longer than [`TIMEOUT`].
 pub(super) async fn within<T>(admin: &Admin, work: impl Future<Output = T>) -> Option<T> {
-    let mut work = pin!(work);
-    let mut timer = pin!(admin.client.inbox().push_with_ticket(|ticket| Message::WakeAt { after: TIMEOUT, ticket }));
-    poll_fn(|cx| match work.as_mut().poll(cx) {
-        Poll::Ready(result) => Poll::Ready(Some(result)),
-        Poll::Pending => timer.as_mut().poll(cx).map(|_| None),
-    })
-    .await
+    admin.within(TIMEOUT, work).await
 }

@@ -16,6 +16,7 @@ pub use self::policy::{Obstacle, Verdict};
 use self::space::Space;
 use super::Drained;
 use crate::config::Endpoint;
+use crate::driver::admin::scope::join_all;
 use crate::driver::admin::{Admin, Coverage, Fit, KeySpace};
 use crate::driver::client::Error;
 
@@ -99,6 +100,7 @@ impl StopDrain {
         if self.policy.withdraw(host.elapsed()) {
             host.withdraw().await;
         }
+        join_all(self.spaces.values().map(Space::restore_order).collect()).await;
         host.sleep(self.policy.until_forgotten(host.elapsed())).await;
         self.policy.verdict(!self.spaces.is_empty() && self.spaces.values().all(Space::is_quiet))
     }
@@ -107,6 +109,12 @@ impl StopDrain {
     #[must_use]
     pub fn moved(&self) -> u64 {
         self.moved
+    }
+
+    /// Whether the moved messages precede the newer ones of their keys.
+    #[must_use]
+    pub fn is_ordered(&self) -> bool {
+        self.spaces.values().all(Space::is_ordered)
     }
 
     /// What the last round found.

@@ -40,6 +40,10 @@ const LOCK_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Unordered(BTreeMap<(String, u64, Key), Appended>);
 
 impl Unordered {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Records that `copies` were stored under the entry ids `ids`.
     pub(super) fn add(&mut self, topic: &str, target: &Target, stream: Key, copies: &[Item], ids: &[StreamId]) {
         let messages = copies.iter().filter_map(|copy| copy.key().zip(copy.origin()));

@@ -1,12 +1,15 @@
 //! The part of a drain on stop that covers one database and namespace.
 
 use alloc::string::{String, ToString};
+use core::mem::take;
 use core::time::Duration;
 
-use super::Count;
 use super::policy::Orders;
+use super::{Count, FORGOTTEN};
 use crate::config::Endpoint;
+use crate::driver::admin::drain::order::Unordered;
 use crate::driver::admin::drain::records::Copied;
+use crate::driver::admin::drain::targets::Targets;
 use crate::driver::admin::{Admin, Drain, Fit};
 use crate::driver::client::Error;
 use crate::mutant::Mutant;
@@ -17,6 +20,8 @@ pub(super) struct Space {
     admin: Option<Admin>,
     /// `None` until the broker is marked, and after it has lost the mark.
     drain: Option<Drain>,
+    /// The work that one `drain` has left to the next.
+    unordered: Unordered,
     count: Option<Count>,
     /// Whether every producer has noticed the mark, or must read it before its next send.
     is_quiet: bool,
@@ -36,7 +41,7 @@ impl Space {
     }
 
     pub(super) fn disconnect(&mut self) {
-        *self = Self { records: self.records.take(), ..Self::default() };
+        *self = Self { records: self.records.take(), unordered: self.take_unordered(), ..Self::default() };
     }
 
     pub(super) fn is_quiet(&self) -> bool {
@@ -45,6 +50,10 @@ impl Space {
 
     pub(super) fn is_saved(&self) -> bool {
         self.is_saved
+    }
+
+    pub(super) fn is_ordered(&self) -> bool {
+        self.unordered.is_empty() && self.drain.as_ref().is_none_or(|drain| drain.unordered.lock().is_empty())
     }
 
     pub(super) fn count(&self) -> Option<&Count> {
@@ -69,6 +78,7 @@ impl Space {
         if let (Some(admin), None) = (&self.admin, &self.drain) {
             let mut drain = admin.drain_for_shutdown(address, lifetime).await?;
             drain.walks.reuse();
+            *drain.unordered.lock() = take(&mut self.unordered);
             self.drain = Some(drain);
         }
         Ok(())
@@ -92,7 +102,7 @@ impl Space {
         self.is_saved &= !matches!(result, Ok(1..));
         let contents = match drain.look().await {
             Err(error @ Error::NotDraining(_)) => {
-                *self = Self { admin: self.admin.take(), ..Self::default() };
+                *self = Self { admin: self.admin.take(), unordered: self.take_unordered(), ..Self::default() };
                 return Err(error);
             }
             contents => contents?,
@@ -117,5 +127,22 @@ impl Space {
             self.has_copied_settings = true;
         }
         Ok(())
+    }
+
+    /// Restores the order of keys after an interrupted move, because no later drain knows what it has moved.
+    /// [`is_ordered`](Self::is_ordered) gives the result.
+    pub(super) async fn restore_order(&self) {
+        let Some(drain) = self.drain.as_ref().filter(|_| !self.is_ordered()) else { return };
+        let work = async {
+            let source = drain.source().await?;
+            let mut targets = Targets::find_writable(drain, &source, true).await?.ok_or_else(|| source.unexpected())?;
+            targets.hurry();
+            drain.restore_order(&targets, None).await
+        };
+        drop(drain.admin.within(FORGOTTEN, work).await);
+    }
+
+    fn take_unordered(&mut self) -> Unordered {
+        self.drain.as_ref().map_or_else(|| take(&mut self.unordered), |drain| take(&mut *drain.unordered.lock()))
     }
 }

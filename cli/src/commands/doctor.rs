@@ -105,7 +105,8 @@ fn roster_warnings(mut diagnostics: Diagnostics) -> impl Iterator<Item = Line> {
 
 /// Whether the roster has every broker, so that one that died would be noticed.
 async fn is_in_roster(admin: &Admin, snapshot: &Snapshot) -> bool {
-    let mut read = snapshot.brokers.iter().filter(|broker| broker.state == BrokerState::Ready).peekable();
+    let mut read =
+        snapshot.brokers.iter().filter(|it| matches!(it.state, BrokerState::Ready | BrokerState::Full)).peekable();
     let roster = if read.peek().is_some() { admin.roster().await.unwrap_or_default() } else { Vec::new() };
     read.all(|broker| roster.iter().any(|entry| broker.store_id.as_ref() == Some(&entry.store_id)))
 }

@@ -4,7 +4,8 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use flota_tokio::{
-    Admin, BrokerInfo, BrokerSnapshot, BrokerState, BrokerUrl, Endpoint, Error, Options, RosterEntry, RosterState,
+    Admin, BrokerInfo, BrokerSnapshot, BrokerState, BrokerUrl, Client, Endpoint, Error, Options, RosterEntry,
+    RosterState,
 };
 use serde_json::json;
 
@@ -28,7 +29,7 @@ pub(crate) async fn run(args: &RosterArgs) -> Outcome {
         };
         let (admin, json) = (fleet.client.admin(), args.common().json);
         match &args.command {
-            None | Some(RosterCommand::List(_)) => list(&admin, bootstraps, json).await?,
+            None | Some(RosterCommand::List(_)) => list(&fleet.client, bootstraps, json).await?,
             Some(RosterCommand::Add(args)) => add(&admin, args.address.endpoint(), json).await?,
             Some(RosterCommand::Remove(args)) => remove(&admin, args.address.endpoint(), json).await?,
         }
@@ -38,11 +39,13 @@ pub(crate) async fn run(args: &RosterArgs) -> Outcome {
     .await
 }
 
-async fn list(admin: &Admin, bootstraps: bool, json: bool) -> Result<(), Failure> {
+async fn list(client: &Client, bootstraps: bool, json: bool) -> Result<(), Failure> {
+    let admin = client.admin();
     let (snapshot, mut entries) = (admin.snapshot().await.map_err(failure)?, admin.roster().await.map_err(failure)?);
-    let brokers = snapshot.brokers;
+    let (brokers, fleet) = (snapshot.brokers, client.fleet());
+    let has_left = |broker: &BrokerSnapshot| fleet.iter().any(|it| it.id == broker.id && it.leaving);
     // A listed broker may never have been counted in this namespace.
-    for broker in brokers.iter().filter(|broker| bootstraps && broker.state == BrokerState::Ready) {
+    for broker in brokers.iter().filter(|broker| bootstraps && !has_left(broker)) {
         if !entries.iter().any(|entry| entry.address == broker.address) {
             let mut entry = RosterEntry::new(
                 broker.store_id.clone().unwrap_or_default(),
@@ -50,6 +53,9 @@ async fn list(admin: &Admin, bootstraps: bool, json: bool) -> Result<(), Failure
                 snapshot.taken_ms,
             );
             entry.unprocessed = broker.counts.unprocessed;
+            if !broker.state.was_read() {
+                entry.contents = "an unknown number of messages".into();
+            }
             entries.push(entry);
         }
     }

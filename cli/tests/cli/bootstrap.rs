@@ -123,6 +123,27 @@ fn a_managed_server_joins_by_command_and_leaves_by_a_drain() {
     assert_eq!(used(&a, &[], &servers), [true, true]);
 }
 
+/// A backup takes this list for the whole fleet.
+#[test]
+fn the_roster_shows_a_member_in_any_state_before_its_first_count() {
+    require_redis!();
+    let mut servers = Redis::several(4, &[]);
+    let via = servers[0].address();
+    for server in &servers {
+        through(&via, &["roster", "add", &server.address()]).succeeded();
+    }
+    let states = |servers: &[Redis]| {
+        let lines = through(&via, &["roster", "--json", "--namespace=new"]).succeeded().json();
+        let line_of = |server: &Redis| lines.iter().find(|line| line["address"] == *server.address());
+        Vec::from_iter(servers.iter().filter_map(line_of).map(|line| line["state"].clone()))
+    };
+    assert_eq!(states(&servers), ["ready"; 4]);
+    servers[1].text(&["CONFIG", "SET", "maxmemory", "1"]);
+    servers[2].text(&["SET", "new:streaming:mq:draining", "1"]);
+    servers[3].kill();
+    assert_eq!(states(&servers), ["ready", "full", "draining", "unavailable"]);
+}
+
 #[test]
 fn after_a_failover_the_old_primary_still_leads_to_the_fleet() {
     require_redis!();

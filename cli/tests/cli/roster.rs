@@ -124,6 +124,9 @@ fn an_operator_adds_a_broker_whose_announcer_keeps_no_roster() {
     fleet.servers[0].text(&["HSET", ROSTER, "from-a-later-release", "1 unknown"]);
     eventually(|| fleet.states(), |states| states.len() == 1);
     assert!(fleet.run(&["doctor"]).text().contains("--expect-brokers"));
+    fleet.servers[1].text(&["CONFIG", "SET", "maxmemory", "1"]);
+    assert!(fleet.run(&["doctor"]).text().contains("--expect-brokers"), "a full broker needs an entry too");
+    fleet.servers[1].text(&["CONFIG", "SET", "maxmemory", "0"]);
     fleet.run(&["roster", "add", &fleet.servers[1].address()]).succeeded();
     assert_eq!(fleet.states(), ["ready", "ready"]);
     assert!(!fleet.run(&["doctor"]).text().contains("--expect-brokers"));

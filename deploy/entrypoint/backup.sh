@@ -35,6 +35,8 @@ run_backup() {
   for namespace in "${!namespaces[@]}"; do read_roster "$namespace"; done
   for address in "${!store_of[@]}"; do save_snapshot "$address" "$name/${store_of[$address]}.rdb"; done
   for address in "${!store_of[@]}"; do check_watcher "$address" after; done
+  # The first answer may have come from a new broker, whose copy of the roster was not complete yet.
+  read_roster ''
   publish_backup "$name" "$2"
 }
 
@@ -65,9 +67,9 @@ configure_backup_client() {
   configure_client "${secret:-${FLOTA_PASSWORD:-}}" "$ca" "$cert" "$key"
 }
 
-# read_roster NAMESPACE: fails unless every member is in service. The roster outside all namespaces fills store_of.
+# read_roster NAMESPACE: fails unless every member is in service. The first call fills store_of.
 read_roster() {
-  local lines line address state store
+  local lines line address state store known=${#store_of[@]}
   lines=$(FLOTA_NAMESPACE=$1 flota roster --json) || fail_backup "cannot read the roster: $lines" "run flota doctor"
   [[ -n $lines ]] || return 0
   while IFS= read -r line; do
@@ -75,7 +77,7 @@ read_roster() {
     [[ $state != draining ]] || fail_drained "$address"
     [[ $state == ready || $state == full ]] || fail_backup "the broker $address is $state" \
       "start or restore it; if it is gone for good, run: flota roster remove $address${1:+ --namespace ${1@Q}}"
-    if [[ -n $1 ]]; then
+    if ((known > 0)); then
       [[ -n ${store_of[$address]:-} ]] || fail_backup "the broker $address has just joined" "repeat the backup"
     else
       [[ $store =~ ^[A-Za-z0-9-]+$ && " ${store_of[*]} " != *" $store "* ]] ||

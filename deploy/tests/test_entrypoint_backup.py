@@ -4,10 +4,11 @@ import shutil
 from pathlib import Path
 
 from brokers import ENTRYPOINT, BrokerTestCase, run
-from support import FLOTA, free_port, json_lines, redis, wait_for
+from support import FLOTA, free_port, redis, wait_for
 
 NAMESPACE = """s"h'o$(p)"""
 MARK = f"{NAMESPACE}:streaming:mq:draining"
+ROSTER = "streaming:mq:roster"
 
 
 class Backup(BrokerTestCase):
@@ -21,7 +22,8 @@ class Backup(BrokerTestCase):
         self.backups.mkdir()
         self.address = self.brokers[1].address
         run(FLOTA, "send", "orders", "kept", "--namespace", NAMESPACE, "--broker", addresses[1], env={})
-        wait_for(lambda: len(json_lines(run(FLOTA, "roster", "--json", env=self.env).stdout)) == 2, "no roster")
+        listings = [f"@{address} imq-broker" for address in addresses]
+        wait_for(lambda: all(all(redis(it.address, "HMGET", ROSTER, *listings)) for it in self.brokers), "no roster")
 
     def backup(self, keep=2):
         return run(ENTRYPOINT, "backup", self.backups, keep, env=self.env)
@@ -76,7 +78,14 @@ class Backup(BrokerTestCase):
         with self.subTest("a lost connection"):
             self.before_each_snapshot("CLIENT KILL TYPE normal\n")
             self.assert_fails("lost the connection")
-        with self.subTest("a stopped broker with messages in one namespace"):
+        with self.subTest("a member that a stale copy of the roster lacked"):
             self.before_each_snapshot("")
+            saved, omit = f"ls '{self.backups}'/.partial/*/*.rdb >&2", f"""grep -v ':{self.address[1]}"'"""
+            wrapper = f'#!/bin/sh\nif {saved}; then exec {FLOTA} "$@"; fi\n{FLOTA} "$@" | {omit}\n'
+            (self.programs / "flota").unlink()
+            self.file("bin/flota", wrapper).chmod(0o755)
+            self.assert_fails("has just joined")
+            self.file("bin/flota", f'#!/bin/sh\nexec {FLOTA} "$@"\n')
+        with self.subTest("a stopped broker with messages in one namespace"):
             self.brokers[1].stop()
             self.assert_fails(f"the broker {self.brokers[1].env['FLOTA_LISTEN']} is ")

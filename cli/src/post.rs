@@ -1,6 +1,7 @@
 //! `--post`: sends one message or request to an application over HTTP, and interprets the response.
 
 mod application;
+mod connector;
 mod losses;
 mod response;
 mod url;

@@ -10,9 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Method, Request};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
@@ -20,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use tower_service::Service;
 
 use super::Delivery;
+use super::connector::Connector;
 use super::response::Response;
 use super::url::Url;
 use crate::error::Failure;
@@ -28,16 +27,14 @@ use crate::monitoring;
 use crate::output::one_line;
 
 const CONNECT: Duration = Duration::from_secs(5);
-/// Node, uvicorn and Apache close an idle connection after 5 s.
-const KEEP_ALIVE: Duration = Duration::from_secs(4);
+/// gunicorn closes an idle connection after 2 s, and Node, uvicorn and Apache after 5 s.
+const KEEP_ALIVE: Duration = Duration::from_millis(1_500);
 /// The time between two probes while the application is down.
 const PROBE_DOWN: Duration = Duration::from_millis(250);
 /// With `--metrics`, the time between two probes while there is no request.
 const PROBE_IDLE: Duration = Duration::from_secs(1);
 /// A TCP proxy such as Docker's accepts a connection to an application that is down, and closes it within this time.
 const STAYS_OPEN: Duration = Duration::from_millis(100);
-
-type Connector = HttpsConnector<HttpConnector>;
 
 pub(super) struct Application {
     url: Url,
@@ -80,7 +77,7 @@ pub(super) enum Fault {
 impl Application {
     pub(super) fn start(url: Url, timeout: Duration) -> Result<Arc<Self>, Failure> {
         // A host that does not answer must show as down before the request's timeout uses an attempt.
-        let connector = connector(&url, CONNECT.min(timeout / 2))?;
+        let connector = Connector::new(&url, CONNECT.min(timeout / 2))?;
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_timer(TokioTimer::new()).pool_idle_timeout(KEEP_ALIVE).http1_title_case_headers(true);
         let reusing = builder.build(connector.clone());
@@ -215,25 +212,6 @@ impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
-}
-
-/// Connects directly: proxy variables are meant for other traffic.
-fn connector(url: &Url, timeout: Duration) -> Result<Connector, Failure> {
-    let mut tcp = HttpConnector::new();
-    tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(timeout));
-    tcp.enforce_http(false);
-    let mut roots = rustls::RootCertStore::empty();
-    if url.is_https() && roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs).0 == 0 {
-        return Err(Failure::usage("--post has an https:// URL, but no root certificate was found")
-            .hint("install the system's CA certificates, or set SSL_CERT_FILE"));
-    }
-    #[allow(deprecated, reason = "ring has no post-quantum key exchange, but the connections to brokers use it too")]
-    let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| Failure::new("internal", error.to_string()))?;
-    let tls = HttpsConnectorBuilder::new().with_tls_config(tls.with_root_certificates(roots).with_no_client_auth());
-    Ok(tls.https_or_http().enable_http1().wrap_connector(tcp))
 }
 
 /// The innermost error. The outer ones name only hyper's stage.

@@ -6,7 +6,7 @@ use flota_tokio::Payload;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::body::Incoming;
-use hyper::header::{HeaderMap, RETRY_AFTER};
+use hyper::header::{CONTENT_LENGTH, HeaderMap, RETRY_AFTER, TRANSFER_ENCODING};
 
 use crate::http_headers;
 use crate::output::one_line;
@@ -33,7 +33,13 @@ impl Response {
         while body.len() <= limit
             && let Some(frame) = incoming.frame().await
         {
-            body.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            let has_framing = || [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| head.headers.contains_key(name));
+            match frame {
+                Ok(frame) => body.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                Err(error) if head.status.is_success() && has_framing() => return Err(error),
+                // An early response ends with a reset, which may also cut its body.
+                Err(_) => break,
+            }
         }
         Ok(Self { status: head.status, headers: head.headers, body })
     }

@@ -1,5 +1,8 @@
 //! `consume --post` and `serve --post` with an application that is up.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+
 use serde_json::json;
 
 use super::application::{Action, Application, respond};
@@ -120,4 +123,21 @@ fn serve_returns_other_statuses_and_endless_replies_as_errors() {
         let said = at(&redis, &["call", "s", body, "--timeout", "1m"], b"");
         assert!(said.code() == 1 && said.err.contains(error), "{said:?}");
     }
+}
+
+#[test]
+fn a_response_counts_although_the_body_was_not_read() {
+    require_redis!();
+    let (redis, listener) = (Redis::start(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let heads = ["429 Busy\r\nRetry-After: 600\r\nContent-Length: 0", "202 Unframed", "422 Cut\r\nContent-Length: 9"];
+    std::thread::spawn(move || {
+        let is_request = |stream: &_| BufReader::new(stream).fill_buf().is_ok_and(|start| !start.is_empty());
+        for (head, mut stream) in heads.repeat(3).into_iter().zip(listener.incoming().flatten().filter(is_request)) {
+            stream.write_all(format!("HTTP/1.1 {head}\r\nConnection: close\r\n\r\n").as_bytes()).unwrap();
+        }
+    });
+    send(&redis, &("x".repeat(5 << 20) + "\n").repeat(9));
+    let lines = consume(&redis, &url, &["--max=9", "--max-deliveries=1"]).ended().succeeded().json();
+    assert_eq!(lines.iter().map(|line| line["status"].clone()).collect::<Vec<_>>(), [429, 202, 422].repeat(3));
 }

@@ -2,13 +2,15 @@
 //!
 //! - Values are percent-encoded: `%`, every byte outside printable ASCII, and a space at either end.
 //! - The header `NAME` becomes `Flota-Header-NAME`, so that no name has a meaning for HTTP. Names are percent-encoded too.
+//! - gunicorn drops names with `_`, so `--post` sends those again with `%5F`. The two spellings are read as one header.
 //! - HTTP ignores the case of names, so they are read in lower case, unless `Flota-Names` lists another spelling.
 //! - A content type and a valid trace context use their standard headers, without encoding.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use flota_tokio::{Payload, Trace};
+use flota_core::call::Payload;
+use flota_core::topic::Trace;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode, percent_encode};
 
@@ -17,10 +19,14 @@ pub(crate) const NAMES: HeaderName = HeaderName::from_static("flota-names");
 pub(crate) const PREFIX: &str = "flota-header-";
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
-const BINARY: HeaderValue = HeaderValue::from_static("application/octet-stream");
+pub(crate) const BINARY: HeaderValue = HeaderValue::from_static("application/octet-stream");
 
 const IN_VALUE: &AsciiSet = &CONTROLS.add(b'%');
 const IN_NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+/// gunicorn and Apache refuse more than 100 headers, and Node more than 16 KiB. These limits leave room for `Host` and others.
+const USUAL_FIELDS: usize = 95;
+const USUAL_BYTES: usize = 15_000;
 
 pub(crate) fn encode(value: &[u8]) -> HeaderValue {
     let mut text = Cow::from(percent_encode(value, IN_VALUE));
@@ -38,29 +44,49 @@ pub(crate) fn decode(value: &HeaderValue) -> Bytes {
     percent_decode(value.as_bytes()).collect()
 }
 
-/// Adds the headers of a message, request or reply, and always a content type. Fails if HTTP cannot hold them.
+/// Adds the headers of a message, request or reply. Fails if HTTP cannot hold them.
 pub(crate) fn write<'a>(
     http: &mut HeaderMap,
     headers: impl Iterator<Item = (&'a str, &'a [u8])>,
 ) -> Result<(), String> {
-    let too_large = || "the headers are too large for HTTP".to_string();
     let mut spellings = Vec::new();
     for (name, value) in headers {
         if let Some((name, value)) = standard(http, name, value) {
-            http.try_insert(name, value).map_err(|_| too_large())?;
+            http.try_insert(name, value).map_err(too_large)?;
             continue;
         }
         let encoded = percent_encode(name.as_bytes(), IN_NAME);
-        let field = HeaderName::try_from(format!("{PREFIX}{encoded}")).map_err(|_| too_large())?;
-        http.try_append(field, encode(value)).map_err(|_| too_large())?;
+        let field = HeaderName::try_from(format!("{PREFIX}{encoded}")).map_err(too_large)?;
+        http.try_append(field, encode(value)).map_err(too_large)?;
         if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
             spellings.push(encoded.to_string());
         }
     }
     if !spellings.is_empty() {
-        http.try_insert(NAMES, spellings.join(",").try_into().map_err(|_| too_large())?).map_err(|_| too_large())?;
+        http.try_insert(NAMES, spellings.join(",").try_into().map_err(too_large)?).map_err(too_large)?;
     }
-    http.try_entry(CONTENT_TYPE).map_err(|_| too_large())?.or_try_insert(BINARY).map(drop).map_err(|_| too_large())
+    Ok(())
+}
+
+/// Sets the content type, unless there is one.
+pub(crate) fn default_content_type(http: &mut HeaderMap, value: impl FnOnce() -> HeaderValue) -> Result<(), String> {
+    http.try_entry(CONTENT_TYPE).map_err(too_large)?.or_try_insert_with(value).map(drop).map_err(too_large)
+}
+
+/// Repeats each header whose name has `_` with `%5F`. Returns `false` instead if a usual server would refuse the result.
+pub(crate) fn add_second_spellings(http: &mut HeaderMap) -> bool {
+    let twice = || http.iter().filter(|(name, _)| name.as_str().contains('_'));
+    if twice().next().is_none() {
+        return true;
+    }
+    let sizes = || http.iter().chain(twice()).map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
+    if sizes().count() > USUAL_FIELDS || sizes().sum::<usize>() > USUAL_BYTES {
+        return false;
+    }
+    let respelt = |name: &HeaderName| HeaderName::try_from(name.as_str().replace('_', "%5f")).ok();
+    let copies: Vec<_> = twice().filter_map(|(name, value)| Some((respelt(name)?, value.clone()))).collect();
+    http.extend(copies);
+    true
 }
 
 /// Like [`write()`], for the text headers and the separate content type of a call.
@@ -75,14 +101,21 @@ pub(crate) fn write_call<'a>(
 
 /// The reverse of [`write()`]. An invalid trace context is ignored, as its standard requires.
 pub(crate) fn read(http: &HeaderMap) -> Result<Vec<(String, Bytes)>, String> {
-    let has_trace = http.get(TRACEPARENT).is_some_and(|parent| is_traceparent(parent.as_bytes()));
-    let standard = [CONTENT_TYPE, TRACEPARENT, TRACESTATE].into_iter().take(if has_trace { 3 } else { 1 });
     let copy = |name: HeaderName| Some((name.as_str().into(), Bytes::copy_from_slice(http.get(&name)?.as_bytes())));
-    let mut headers: Vec<_> = standard.filter_map(copy).collect();
+    let mut headers = Vec::from_iter(copy(CONTENT_TYPE));
+    if let Some(parent) = copy(TRACEPARENT).filter(|(_, parent)| is_traceparent(parent)) {
+        headers.push(parent);
+        // The trace state is one list, which may be split over several lines.
+        let lines: Vec<_> = http.get_all(TRACESTATE).iter().map(HeaderValue::as_bytes).collect();
+        headers.extend((!lines.is_empty()).then(|| (TRACESTATE.to_string(), lines.join(&b',').into())));
+    }
     let lists = http.get_all(NAMES).into_iter().flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
     let spellings: Vec<_> = lists.filter_map(|name| percent_decode(name.trim_ascii()).decode_utf8().ok()).collect();
     for (field, value) in http {
         let Some(name) = field.as_str().strip_prefix(PREFIX) else { continue };
+        if name.contains("%5f") && http.get_all(field.as_str().replace("%5f", "_")) == http.get_all(field) {
+            continue;
+        }
         let name =
             percent_decode(name.as_bytes()).decode_utf8().map_err(|_| format!("the name {field} is not UTF-8"))?;
         let name = spellings.iter().find(|spelling| spelling.eq_ignore_ascii_case(&name)).unwrap_or(&name);
@@ -114,6 +147,10 @@ fn standard(http: &HeaderMap, name: &str, value: &[u8]) -> Option<(HeaderName, H
 
 fn is_traceparent(value: &[u8]) -> bool {
     Trace::from_headers(value, None).is_some()
+}
+
+fn too_large<E>(_: E) -> String {
+    "the headers are too large for HTTP".into()
 }
 
 #[cfg(test)]
@@ -153,10 +190,21 @@ mod tests {
     }
 
     #[test]
+    fn a_second_spelling_is_read_once_and_never_makes_a_request_too_large() {
+        for (count, bytes, fits) in [(2, 1, true), (60, 1, false), (1, 9_000, false)] {
+            let (headers, mut http) =
+                (vec![("a_b".to_string(), Bytes::from(vec![b'x'; bytes])); count], HeaderMap::new());
+            write(&mut http, headers.iter().map(|(name, value)| (&**name, &**value))).unwrap();
+            assert_eq!((add_second_spellings(&mut http), http.contains_key("flota-header-a%5Fb")), (fits, fits));
+            assert_eq!(read(&http).unwrap(), headers);
+        }
+    }
+
+    #[test]
     fn a_value_that_its_standard_header_cannot_hold_stays_data() {
         let mut http = HeaderMap::new();
         write(&mut http, [("content-type", &b"a\r\nb"[..]), ("traceparent", b"x")].into_iter()).unwrap();
-        assert_eq!((&http[CONTENT_TYPE], http.get(TRACEPARENT)), (&BINARY, None));
+        assert_eq!((http.get(CONTENT_TYPE), http.get(TRACEPARENT)), (None, None));
         assert_eq!(http["flota-header-content-type"], "a%0D%0Ab");
         assert!(write(&mut http, [(&*"n".repeat(1 << 16), &b""[..])].into_iter()).is_err());
     }

@@ -2,11 +2,12 @@
 
 mod application;
 mod connector;
+mod content_type;
 mod losses;
 mod response;
 mod url;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::RwLock;
 
 use self::application::{Application, Fault, Reuse};
+use self::content_type::ContentType;
 use self::losses::{Losses, Standing};
 use self::response::Response;
 use self::url::Url;
@@ -36,6 +38,7 @@ const TRIES: usize = 16;
 /// The URL of `--post`, with its connections.
 pub(crate) struct Post {
     application: Arc<Application>,
+    content_type: ContentType,
     losses: Losses,
     /// A suspect takes this lock for writing, so that it is the only request in flight.
     turn: RwLock<()>,
@@ -63,11 +66,23 @@ enum Unanswered {
 
 impl Post {
     /// Prepares up to `concurrency` requests at once, and starts to watch the application.
-    pub(crate) fn new(url: &str, timeout: Duration, concurrency: u32) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        url: &str,
+        content_type: Option<&str>,
+        timeout: Duration,
+        concurrency: u32,
+    ) -> Result<Self, Failure> {
         raise_file_limit(concurrency);
         let application = Application::start(Url::parse(url)?, timeout)?;
         let (losses, turn) = (Losses::default(), RwLock::default());
-        Ok(Self { application, losses, turn, stop: StopRequest::watch()?, has_results: false })
+        Ok(Self {
+            application,
+            content_type: ContentType::parse(content_type)?,
+            losses,
+            turn,
+            stop: StopRequest::watch()?,
+            has_results: false,
+        })
     }
 
     /// Makes the body of each successful response the result of its job.
@@ -77,7 +92,7 @@ impl Post {
 
     /// Posts one message, and returns the verdict and the response's status. Cancelling closes the connection.
     pub(crate) async fn run(&self, job: &Job, broker: &str) -> (Verdict, Option<u16>) {
-        let headers = &|| headers_of(job, broker);
+        let headers = &|| self.complete(headers_of(job, broker)?, job.body());
         let delivery = Delivery { headers, body: job.body_bytes(), limit: RESULT_BYTES, hold: HOLD_MESSAGE };
         match self.deliver(&delivery, || hash((job.id(), job.body()))).await {
             Ok(response) => {
@@ -99,7 +114,8 @@ impl Post {
         let headers = &|| {
             let mut headers = HeaderMap::new();
             headers.insert("flota-service", encode(request.service().as_bytes()));
-            http_headers::write_call(&mut headers, request.content_type(), request.headers()).map(|()| headers)
+            http_headers::write_call(&mut headers, request.content_type(), request.headers())?;
+            self.complete(headers, request.bytes())
         };
         let (body, limit) = (Bytes::copy_from_slice(request.bytes()), body_limit() as usize);
         let delivery = Delivery { headers, body, limit, hold: HOLD_REQUEST };
@@ -124,6 +140,22 @@ impl Post {
     /// Fails if the application has never been reachable.
     pub(crate) async fn check_reached(&self) -> Result<(), Failure> {
         if self.application.was_reached() { Ok(()) } else { self.application.check().await }
+    }
+
+    /// Adds the headers without which web frameworks would miss a part of the message.
+    fn complete(&self, mut headers: HeaderMap, body: &[u8]) -> Result<HeaderMap, String> {
+        static WARNING: Once = Once::new();
+        http_headers::default_content_type(&mut headers, || self.content_type.of(body))?;
+        if !http_headers::add_second_spellings(&mut headers) {
+            WARNING.call_once(|| {
+                tracing::warn!(
+                    code = "http_mismatch",
+                    "a message's headers are too large to repeat the names that have `_` with %5F, so gunicorn would drop \
+                     them; use `-` in header names"
+                );
+            });
+        }
+        Ok(headers)
     }
 
     /// Repeats the request while its connection is lost, until the message itself must be the cause. `message` identifies it.

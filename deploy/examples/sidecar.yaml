@@ -62,6 +62,7 @@ spec:
             - orders
             - --group=billing
             - --post=http://127.0.0.1:3000/orders
+            - --content-type=auto
             - --concurrency=8
             - --metrics=0.0.0.0:9464
           ports:

@@ -1,7 +1,7 @@
 // A worker with no dependency: it handles each order, and sends an invoice through the gateway.
 //
 //   flota gateway &
-//   flota consume orders --group billing --post http://127.0.0.1:3000/orders --concurrency 8 &
+//   flota consume orders --group billing --post http://127.0.0.1:3000/orders --content-type auto --concurrency 8 &
 //   node worker.mjs
 
 import { createServer } from 'node:http';

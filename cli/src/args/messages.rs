@@ -123,7 +123,7 @@ pub(crate) enum From {
     ("Print messages until you press Ctrl-C", "flota consume orders --group billing"),
     ("Print the backlog as JSON, then exit", "flota consume orders --group audit --json --idle 2s"),
     ("Run a script for each message, eight at a time", "flota consume orders -g billing --exec ./bill.sh --concurrency 8"),
-    ("Post each message to an application", "flota consume orders -g billing --post http://127.0.0.1:3000/jobs"),
+    ("Post each message to an application", "flota consume orders -g billing --post http://127.0.0.1:3000/jobs --content-type auto"),
     ("Call an API at most ten times a second in all workers", "flota consume orders -g billing --exec ./bill.sh --limit api --limit-rate 10"),
     ("Handle nine urgent messages for each bulk one", "flota consume urgent -g mail --exec ./mail.sh --weight 9 --also bulk=1"),
     ("Postpone a message whose script exits with 75", "flota consume orders -g billing --exec ./bill.sh --snooze-exit 75"),
@@ -178,6 +178,10 @@ pub(crate) struct ConsumeArgs {
     /// Send each message to this http:// or https:// URL in a POST request [default: print the body]
     #[arg(long, value_name = "URL", conflicts_with_all = ["snooze_exit", "snooze_for", "reject_exit"])]
     pub(crate) post: Option<String>,
+    /// The Content-Type with which --post sends a message that has none; `auto` is application/json if the body is JSON
+    /// [default: application/octet-stream]
+    #[arg(long, value_name = "auto|TYPE", requires = "post", conflicts_with = "exec")]
+    pub(crate) content_type: Option<String>,
     /// The maximum number of --exec commands or --post requests at once
     #[arg(long, value_name = "N", default_value_t = 1, requires = "handler", value_parser = count::<u32>(1..))]
     pub(crate) concurrency: u32,

@@ -58,7 +58,7 @@ pub(crate) struct CallArgs {
 #[command(after_help = examples(&[
     ("Reply with the request in upper case", "flota serve upper --exec 'tr a-z A-Z'"),
     ("Run up to four slow commands at once", "flota serve quote --exec ./quote.sh --concurrency 4 --handler-timeout 1m"),
-    ("Let an application reply", "flota serve quote --post http://127.0.0.1:3000/quote"),
+    ("Let an application reply", "flota serve quote --post http://127.0.0.1:3000/quote --content-type auto"),
 ]))]
 pub(crate) struct ServeArgs {
     /// The service name that callers use
@@ -69,6 +69,10 @@ pub(crate) struct ServeArgs {
     /// Send each request to this http:// or https:// URL in a POST request
     #[arg(long, value_name = "URL")]
     pub(crate) post: Option<String>,
+    /// The Content-Type with which --post sends a request that has none; `auto` is application/json if the body is JSON
+    /// [default: application/octet-stream]
+    #[arg(long, value_name = "auto|TYPE", requires = "post", conflicts_with = "exec")]
+    pub(crate) content_type: Option<String>,
     /// The maximum number of --exec commands or --post requests at once
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = count::<u32>(1..))]
     pub(crate) concurrency: u32,

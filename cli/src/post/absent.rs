@@ -10,7 +10,7 @@ use crate::verdict::Verdict;
 pub(crate) enum Post {}
 
 impl Post {
-    pub(crate) fn new(_: &str, _: Duration, _: u32) -> Result<Self, Failure> {
+    pub(crate) fn new(_: &str, _: Option<&str>, _: Duration, _: u32) -> Result<Self, Failure> {
         Err(Failure::usage("--post is not available: this flota was built without the feature `http`")
             .hint("build it with the default features, or add `--features http` to the cargo command"))
     }

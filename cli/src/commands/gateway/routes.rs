@@ -127,6 +127,7 @@ impl Routes {
         }
         let (reply, mut headers) = (Box::pin(self.destinations.call(name, item)).await?, HeaderMap::new());
         http_headers::write_call(&mut headers, reply.content_type(), reply.headers())
+            .and_then(|()| http_headers::default_content_type(&mut headers, || http_headers::BINARY))
             .map_err(|why| Refusal::new(StatusCode::BAD_GATEWAY, "failed", why))?;
         Ok((headers, share.hold(reply.into_body())).into_response())
     }

@@ -101,8 +101,13 @@ fn concurrency_bounds_the_requests_and_a_stop_waits_for_them() {
 fn flags_that_do_not_fit_are_usage_errors_without_the_url() {
     require_redis!();
     let redis = Redis::start();
-    for flags in ["--post=app:s3cret@localhost", "--post=http://a/s3cret --exec=cat", "--post=http://a --reject-exit=3"]
-    {
+    for flags in [
+        "--post=app:s3cret@localhost",
+        "--post=http://a/s3cret --exec=cat",
+        "--post=http://a --reject-exit=3",
+        "--exec=cat --content-type=auto",
+        "--content-type=auto",
+    ] {
         let args: Vec<_> = ["consume", "t", "-g", "g"].into_iter().chain(flags.split(' ')).collect();
         let said = at(&redis, &args, b"");
         assert!(said.code() == 2 && !said.err.contains("s3cret"), "{said:?}");
@@ -123,6 +128,39 @@ fn serve_returns_other_statuses_and_endless_replies_as_errors() {
         let said = at(&redis, &["call", "s", body, "--timeout", "1m"], b"");
         assert!(said.code() == 1 && said.err.contains(error), "{said:?}");
     }
+}
+
+#[test]
+fn content_type_labels_only_unlabelled_messages_and_json_as_binary_warns_once() {
+    require_redis!();
+    let binary = "application/octet-stream";
+    for (flags, json, text) in [
+        (&[][..], binary, binary),
+        (&["--content-type=auto"], "application/json", binary),
+        (&["--content-type=a/b; c=d"], "a/b; c=d", "a/b; c=d"),
+    ] {
+        let (redis, app) = (Redis::start(), Application::start(|_, _| respond("200 OK")));
+        send(&redis, "{}\n[1]\ntext\n");
+        at(&redis, &["send", "t", "{}", "--header=Content-Type=own/type"], b"").succeeded();
+        let said = consume(&redis, &app.url(), &[flags, &["--max=4"]].concat()).ended().succeeded();
+        assert_eq!(said.err.matches("--content-type auto").count(), usize::from(flags.is_empty()), "{said:?}");
+        let _server =
+            Running::start(&[&["serve", "s", "--post", &app.url(), "--broker", &redis.address()], flags].concat());
+        at(&redis, &["call", "s", "{}", "--timeout=1m"], b"").succeeded();
+        let requests = app.requests();
+        let types: Vec<_> = requests.iter().filter_map(|it| it.header("content-type")).collect();
+        assert_eq!(types, [json, json, text, "own/type", json]);
+    }
+}
+
+#[test]
+fn a_name_with_an_underscore_is_posted_in_both_spellings() {
+    require_redis!();
+    let (redis, app) = (Redis::start(), Application::start(|_, _| respond("200 OK")));
+    at(&redis, &["send", "t", "x", "--header=tenant_id=4"], b"").succeeded();
+    consume(&redis, &app.url(), &["--max=1"]).ended().succeeded();
+    let request = app.requests().remove(0);
+    assert_eq!(["flota-header-tenant_id", "flota-header-tenant%5Fid"].map(|it| request.header(it)), [Some("4"); 2]);
 }
 
 #[test]

@@ -7,19 +7,21 @@ mod losses;
 mod response;
 mod url;
 
-use std::sync::{Arc, Once};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use flota_tokio::{Job, Payload, Request};
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, Semaphore};
 
 use self::application::{Application, Fault, Reuse};
 use self::content_type::ContentType;
-use self::losses::{Losses, Standing};
+use self::losses::{Consequence, Loss, Losses, Standing};
 use self::response::Response;
 use self::url::Url;
+use crate::args::{ConsumeArgs, ServeArgs};
 use crate::error::Failure;
 use crate::exec::{RESULT_BYTES, hash, raise_file_limit, result_of};
 use crate::http_headers::{self, KEY, encode};
@@ -34,16 +36,36 @@ const HOLD_MESSAGE: Duration = Duration::from_secs(10);
 const HOLD_REQUEST: Duration = Duration::from_secs(3);
 /// The most requests and waits of one delivery, for an application that keeps going up and down.
 const TRIES: usize = 16;
+/// The `--max-deliveries` of a call, which fails as soon as a loss would use an attempt.
+const CALL_DELIVERIES: u32 = 5;
+/// A message that has waited this long for its turn needs a new token of its rate limit.
+const STALE: Duration = Duration::from_millis(100);
 
 /// The URL of `--post`, with its connections.
 pub(crate) struct Post {
     application: Arc<Application>,
     content_type: ContentType,
-    losses: Losses,
-    /// A suspect takes this lock for writing, so that it is the only request in flight.
+    losses: Mutex<Losses>,
+    repeat: Repeat,
+    /// Admits one suspect at a time.
+    suspects: Semaphore,
+    /// An isolated suspect takes this lock for writing, so that it is the only request in flight.
     turn: RwLock<()>,
+    /// Whether the latest request got a response.
+    is_responding: AtomicBool,
     stop: StopRequest,
     has_results: bool,
+}
+
+/// How a request is repeated if its loss uses no attempt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repeat {
+    /// Each loss makes a dead letter, so no request uses a connection that may be closing.
+    Never,
+    /// This worker keeps the message, so that it cannot crash the application of another.
+    InPlace,
+    /// The message is released. It must pass a rate limit again, or would hold up its partition after a restart.
+    Redeliver,
 }
 
 /// One message or request, in the form in which it is posted.
@@ -51,6 +73,7 @@ struct Delivery<'a> {
     /// Builds the headers for each try, which is cheaper than keeping a copy.
     headers: &'a (dyn Fn() -> Result<HeaderMap, String> + Sync),
     body: Bytes,
+    attempt: u32,
     /// The most bytes of the response body that are of use.
     limit: usize,
     hold: Duration,
@@ -58,42 +81,42 @@ struct Delivery<'a> {
 
 /// Why a delivery has no response.
 enum Unanswered {
-    /// The application is down, or the worker is stopping.
-    Down,
-    /// The message is at fault, for this reason.
+    /// The message goes back to its broker without using an attempt.
+    Released,
+    /// The attempt has failed, for this reason.
     Failed(String),
+    /// The message must not be posted again, for this reason.
+    Exhausted(String),
 }
 
 impl Post {
-    /// Prepares up to `concurrency` requests at once, and starts to watch the application.
-    pub(crate) fn new(
-        url: &str,
-        content_type: Option<&str>,
-        timeout: Duration,
-        concurrency: u32,
-    ) -> Result<Self, Failure> {
-        raise_file_limit(concurrency);
-        let application = Application::start(Url::parse(url)?, timeout)?;
-        let (losses, turn) = (Losses::default(), RwLock::default());
-        Ok(Self {
-            application,
-            content_type: ContentType::parse(content_type)?,
-            losses,
-            turn,
-            stop: StopRequest::watch()?,
-            has_results: false,
-        })
+    /// Prepares the requests of `flota consume`, and starts to watch the application.
+    pub(crate) fn for_messages(url: &str, args: &ConsumeArgs) -> Result<Self, Failure> {
+        let is_limited = args.rate.is_some() || !args.limit.limits.is_empty();
+        let repeat = match args.max_deliveries {
+            1 => Repeat::Never,
+            _ if is_limited || (args.is_exclusive() && args.concurrency > 1) => Repeat::Redeliver,
+            _ => Repeat::InPlace,
+        };
+        let post = Self::new(url, args.content_type.as_deref(), args.handler_timeout, args.concurrency)?;
+        Ok(Self { losses: Losses::new(args.max_deliveries).into(), repeat, has_results: args.track.is_some(), ..post })
     }
 
-    /// Makes the body of each successful response the result of its job.
-    pub(crate) fn with_results(self) -> Self {
-        Self { has_results: true, ..self }
+    /// Prepares the requests of `flota serve`, and starts to watch the application.
+    pub(crate) fn for_calls(url: &str, args: &ServeArgs) -> Result<Self, Failure> {
+        Self::new(url, args.content_type.as_deref(), args.handler_timeout, args.concurrency)
     }
 
     /// Posts one message, and returns the verdict and the response's status. Cancelling closes the connection.
     pub(crate) async fn run(&self, job: &Job, broker: &str) -> (Verdict, Option<u16>) {
         let headers = &|| self.complete(headers_of(job, broker)?, job.body());
-        let delivery = Delivery { headers, body: job.body_bytes(), limit: RESULT_BYTES, hold: HOLD_MESSAGE };
+        let delivery = Delivery {
+            headers,
+            body: job.body_bytes(),
+            attempt: job.attempt(),
+            limit: RESULT_BYTES,
+            hold: HOLD_MESSAGE,
+        };
         match self.deliver(&delivery, || hash((job.id(), job.body()))).await {
             Ok(response) => {
                 let verdict = response.verdict();
@@ -104,8 +127,9 @@ impl Post {
                 (verdict, Some(response.status()))
             }
             Err(Unanswered::Failed(reason)) => (Verdict::Retry(reason), None),
-            Err(Unanswered::Down) if self.stop.is_requested() => (Verdict::Unfinished, None),
-            Err(Unanswered::Down) => (Verdict::Release, None),
+            Err(Unanswered::Exhausted(reason)) => (Verdict::Reject(reason), None),
+            Err(Unanswered::Released) if self.stop.is_requested() => (Verdict::Unfinished, None),
+            Err(Unanswered::Released) => (Verdict::Release, None),
         }
     }
 
@@ -118,11 +142,11 @@ impl Post {
             self.complete(headers, request.bytes())
         };
         let (body, limit) = (Bytes::copy_from_slice(request.bytes()), body_limit() as usize);
-        let delivery = Delivery { headers, body, limit, hold: HOLD_REQUEST };
+        let delivery = Delivery { headers, body, attempt: 1, limit, hold: HOLD_REQUEST };
         match self.deliver(&delivery, || hash((request.sent_at(), request.bytes()))).await {
             Ok(response) => Some(response.into_reply(limit)),
-            Err(Unanswered::Failed(reason)) => Some(Err(reason)),
-            Err(Unanswered::Down) => None,
+            Err(Unanswered::Failed(reason) | Unanswered::Exhausted(reason)) => Some(Err(reason)),
+            Err(Unanswered::Released) => None,
         }
     }
 
@@ -142,6 +166,21 @@ impl Post {
         if self.application.was_reached() { Ok(()) } else { self.application.check().await }
     }
 
+    fn new(url: &str, content_type: Option<&str>, timeout: Duration, concurrency: u32) -> Result<Self, Failure> {
+        raise_file_limit(concurrency);
+        Ok(Self {
+            content_type: ContentType::parse(content_type)?,
+            application: Application::start(Url::parse(url)?, timeout)?,
+            losses: Losses::new(CALL_DELIVERIES).into(),
+            repeat: Repeat::InPlace,
+            suspects: Semaphore::new(1),
+            turn: RwLock::default(),
+            is_responding: AtomicBool::new(false),
+            stop: StopRequest::watch()?,
+            has_results: false,
+        })
+    }
+
     /// Adds the headers without which web frameworks would miss a part of the message.
     fn complete(&self, mut headers: HeaderMap, body: &[u8]) -> Result<HeaderMap, String> {
         static WARNING: Once = Once::new();
@@ -158,46 +197,71 @@ impl Post {
         Ok(headers)
     }
 
-    /// Repeats the request while its connection is lost, until the message itself must be the cause. `message` identifies it.
+    /// Posts until there is a response, or [`Losses`] forbids a repeat. `message` hashes the body, so it is called only if
+    /// there are losses.
     async fn deliver(&self, delivery: &Delivery<'_>, message: impl Fn() -> u64) -> Result<Response, Unanswered> {
-        let mut standing = self.losses.standing(&message);
         for _ in 0..TRIES {
-            match self.send(delivery, standing).await {
+            let has_losses = !self.losses().is_empty();
+            let standing = if has_losses { self.losses().standing(message(), Instant::now()) } else { Standing::Clear };
+            let result = self.send(delivery, standing).await.ok_or(Unanswered::Released)?;
+            self.is_responding.store(result.is_ok(), Ordering::Relaxed);
+            match result {
                 Ok(response) => {
                     if standing != Standing::Clear {
-                        self.losses.forget(message());
+                        self.losses().on_response(message());
                     }
                     return Ok(response);
                 }
                 Err(Fault::Failed(reason)) => return Err(Unanswered::Failed(reason)),
-                Err(_) if self.stop.is_requested() => break,
-                Err(Fault::Lost(cause)) => {
-                    tracing::info!("a request was interrupted: {cause}");
-                    standing = self.losses.record(message());
-                    if standing == Standing::Blamed {
-                        let reason =
-                            format!("the application keeps closing the connection without a response: {cause}");
-                        return Err(Unanswered::Failed(reason));
-                    }
+                Err(Fault::Lost(cause)) if self.repeat == Repeat::Never || !self.stop.is_requested() => {
+                    Box::pin(self.on_loss(message(), delivery.attempt, &cause)).await?;
                 }
-                Err(Fault::Down) if standing == Standing::Clear => break,
-                Err(Fault::Down) => tokio::select! {
-                    () = self.application.until(true) => {}
-                    _ = self.stop.is_requested_within(delivery.hold) => break,
-                },
+                Err(Fault::Down) if standing != Standing::Clear => {}
+                Err(_) => break,
+            }
+            tokio::select! {
+                biased;
+                _ = self.stop.is_requested_within(delivery.hold) => break,
+                () = self.application.until(true) => if self.repeat == Repeat::Redeliver { break },
             }
         }
-        Err(Unanswered::Down)
+        Err(Unanswered::Released)
     }
 
-    async fn send(&self, delivery: &Delivery<'_>, standing: Standing) -> Result<Response, Fault> {
-        if standing >= Standing::Suspect {
-            let _alone = self.turn.write().await;
-            self.application.probe(true).await.map_err(|_| Fault::Down)?;
-            return self.application.send(delivery, Reuse::No).await;
+    /// Waits for the message's turn, and posts it. `None` if it must be released instead.
+    async fn send(&self, delivery: &Delivery<'_>, standing: Standing) -> Option<Result<Response, Fault>> {
+        let admitted = (self.repeat == Repeat::Redeliver && !self.losses().is_empty()).then(Instant::now);
+        let (is_suspect, is_isolated) = (standing >= Standing::Suspect, standing == Standing::Isolated);
+        let _only_suspect = if is_suspect { self.suspects.acquire().await.ok() } else { None };
+        let _shared = if is_isolated { None } else { Some(self.turn.read().await) };
+        if admitted.is_some_and(|at| at.elapsed() > STALE) {
+            return None;
         }
-        let _shared = self.turn.read().await;
-        self.application.send(delivery, if standing == Standing::Clear { Reuse::Yes } else { Reuse::No }).await
+        let _alone = if is_isolated { Some(self.turn.write().await) } else { None };
+        let is_once = self.repeat == Repeat::Never;
+        let needs_probe = is_suspect || (is_once && !self.is_responding.load(Ordering::Relaxed));
+        if needs_probe && Box::pin(self.application.probe(true)).await.is_err() {
+            return Some(Err(Fault::Down));
+        }
+        let reuse = if standing == Standing::Clear && !is_once { Reuse::Yes } else { Reuse::No };
+        Some(self.application.send(delivery, reuse).await)
+    }
+
+    /// Succeeds if the request may be repeated.
+    async fn on_loss(&self, message: u64, attempt: u32, cause: &str) -> Result<(), Unanswered> {
+        tracing::info!("a request was interrupted: {cause}");
+        let went_down = self.application.probe(true).await.is_err();
+        let closes = if self.repeat == Repeat::Never { "closed" } else { "keeps closing" };
+        let reason = format!("the application {closes} the connection without a response: {cause}");
+        match self.losses().on_loss(Loss { message, attempt, went_down }, Instant::now()) {
+            Consequence::Repeat => Ok(()),
+            Consequence::UseAttempt => Err(Unanswered::Failed(reason)),
+            Consequence::DeadLetter => Err(Unanswered::Exhausted(reason)),
+        }
+    }
+
+    fn losses(&self) -> MutexGuard<'_, Losses> {
+        self.losses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

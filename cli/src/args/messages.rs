@@ -116,7 +116,8 @@ pub(crate) enum From {
 /// With --post, the response is the verdict: 2xx acknowledges the message, 422 dead-letters it, 429 or 503 with
 /// Retry-After postpones it, and any other status schedules a retry. While the application is down, messages wait and
 /// use no attempts. Each request has headers such as Flota-Id, Flota-Attempt, Flota-Key and Flota-Header-NAME, with
-/// percent-encoded values.
+/// percent-encoded values. A request whose connection closes without a response is repeated within --rate and --limit,
+/// and never with --max-deliveries 1.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("handler").args(["exec", "post"])))]
 #[command(after_help = examples(&[
@@ -219,6 +220,11 @@ impl ConsumeArgs {
     /// Whether messages go to a handler instead of standard output.
     pub(crate) fn has_handler(&self) -> bool {
         self.exec.is_some() || self.post.is_some()
+    }
+
+    /// Whether each partition has one consumer at a time.
+    pub(crate) fn is_exclusive(&self) -> bool {
+        self.partitioned || self.order.is_some()
     }
 }
 

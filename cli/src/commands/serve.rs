@@ -76,9 +76,7 @@ impl Handler {
     fn of(args: &ServeArgs, namespace: Option<&str>) -> Result<Self, Failure> {
         let Some(script) = &args.exec else {
             let url = args.post.as_deref().unwrap_or_default();
-            return Ok(Self::Post(
-                Post::new(url, args.content_type.as_deref(), args.handler_timeout, args.concurrency)?.into(),
-            ));
+            return Ok(Self::Post(Post::for_calls(url, args)?.into()));
         };
         let exec = Exec::new(script, args.handler_timeout, args.concurrency, Output::Answer)?.in_namespace(namespace);
         Ok(Self::Exec(exec.with_key_file(args.fleet.connection.announce_key_file.as_deref()).into()))

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use flota_tokio::{Job, Payload, Request};
 
+use crate::args::{ConsumeArgs, ServeArgs};
 use crate::error::Failure;
 use crate::verdict::Verdict;
 
 pub(crate) enum Post {}
 
 impl Post {
-    pub(crate) fn new(_: &str, _: Option<&str>, _: Duration, _: u32) -> Result<Self, Failure> {
-        Err(Failure::usage("--post is not available: this flota was built without the feature `http`")
-            .hint("build it with the default features, or add `--features http` to the cargo command"))
+    pub(crate) fn for_messages(_: &str, _: &ConsumeArgs) -> Result<Self, Failure> {
+        Err(unavailable())
     }
 
-    pub(crate) fn with_results(self) -> Self {
-        self
+    pub(crate) fn for_calls(_: &str, _: &ServeArgs) -> Result<Self, Failure> {
+        Err(unavailable())
     }
 
     pub(crate) async fn run(&self, _: &Job, _: &str) -> (Verdict, Option<u16>) {
@@ -38,4 +38,9 @@ impl Post {
     pub(crate) async fn check_reached(&self) -> Result<(), Failure> {
         match *self {}
     }
+}
+
+fn unavailable() -> Failure {
+    Failure::usage("--post is not available: this flota was built without the feature `http`")
+        .hint("build it with the default features, or add `--features http` to the cargo command")
 }

@@ -1,66 +1,125 @@
-//! Decides whether a connection that closed without a response is the fault of its message.
+//! Decides what follows when a connection closes without a response.
 //!
-//! The application may have closed an idle connection, or have been killed, or another message may have crashed it. The first
-//! two losses therefore prove nothing. After them, the message is posted alone, to an application that has just been seen
-//! to be up. From the third such loss on, each uses an attempt.
+//! The application may have closed an idle connection or have been restarted, or another message may have crashed it. The
+//! first losses of a message therefore use no attempt. It then becomes a *suspect*. Suspects are posted one at a time, which
+//! separates a message that kills its process from those that died with it, while all other messages go on.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 /// The most messages that are remembered.
 const REMEMBERED: usize = 4_096;
+/// The losses that make a suspect. They use no attempt.
+const SUSPECT_AFTER: u32 = 2;
+/// The losses that use no attempt if the whole application went down.
+const FREE_RESTARTS: u32 = 4;
+/// How long a crash during a suspect's request shows that further messages may cause one.
+const RIVALRY: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Standing {
     Clear,
-    /// The message is posted again on a new connection.
+    /// The message is posted on a new connection.
     Interrupted,
+    /// No other suspect may be in flight.
     Suspect,
-    Blamed,
+    /// No other request may be in flight. Several messages take the whole application down, so a new one could get an
+    /// innocent suspect blamed.
+    Isolated,
 }
 
-/// The hashes of messages with their numbers of losses, oldest first.
+/// A request without a response.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Loss {
+    /// The hash of the message.
+    pub(super) message: u64,
+    pub(super) attempt: u32,
+    /// Whether the application accepted no connection afterwards.
+    pub(super) went_down: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Consequence {
+    Repeat,
+    UseAttempt,
+    /// The application has had the message `--max-deliveries` times, although attempts are left.
+    DeadLetter,
+}
+
+pub(super) struct Losses {
+    max_deliveries: u32,
+    /// Oldest first.
+    records: VecDeque<Record>,
+    /// The last two suspects during whose request the application went down, newest first.
+    crashes: Vec<(u64, Instant)>,
+}
+
 #[derive(Default)]
-pub(super) struct Losses(Mutex<VecDeque<(u64, u32)>>);
+struct Record {
+    message: u64,
+    losses: u32,
+    /// The losses that used no attempt although the application stayed up.
+    excused: u32,
+    went_down: bool,
+}
 
 impl Losses {
-    /// `message` hashes the body, so it is called only if there are losses.
-    pub(super) fn standing(&self, message: impl Fn() -> u64) -> Standing {
-        if self.all().is_empty() {
-            return Standing::Clear;
+    pub(super) fn new(max_deliveries: u32) -> Self {
+        Self { max_deliveries, records: VecDeque::new(), crashes: Vec::new() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    pub(super) fn standing(&self, message: u64, now: Instant) -> Standing {
+        let is_rival = |(other, at): &(u64, Instant)| *other != message && now - *at < RIVALRY;
+        match self.records.iter().find(|record| record.message == message) {
+            None => Standing::Clear,
+            Some(record) if record.losses < self.capped(SUSPECT_AFTER) => Standing::Interrupted,
+            Some(record) if record.went_down && self.crashes.iter().any(is_rival) => Standing::Isolated,
+            Some(_) => Standing::Suspect,
         }
-        let message = message();
-        Standing::after(self.all().iter().find(|(of, _)| *of == message).map_or(0, |(_, losses)| *losses))
     }
 
-    pub(super) fn record(&self, message: u64) -> Standing {
-        let losses = self.forget(message).saturating_add(1);
-        let mut all = self.all();
-        if all.len() >= REMEMBERED {
-            all.pop_front();
+    pub(super) fn on_loss(&mut self, Loss { message, attempt, went_down }: Loss, now: Instant) -> Consequence {
+        let Record { losses, excused, .. } = self.take(message).unwrap_or_default();
+        if went_down && losses >= self.capped(SUSPECT_AFTER) {
+            self.crashes.retain(|(other, _)| *other != message);
+            self.crashes.insert(0, (message, now));
+            self.crashes.truncate(2);
         }
-        all.push_back((message, losses));
-        Standing::after(losses)
-    }
-
-    /// Returns the losses that the message had.
-    pub(super) fn forget(&self, message: u64) -> u32 {
-        let mut all = self.all();
-        all.iter().position(|(of, _)| *of == message).and_then(|at| all.remove(at)).map_or(0, |(_, losses)| losses)
-    }
-
-    fn all(&self) -> MutexGuard<'_, VecDeque<(u64, u32)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Standing {
-    fn after(losses: u32) -> Self {
-        match losses {
-            0 => Self::Clear,
-            1 => Self::Interrupted,
-            2..=4 => Self::Suspect,
-            _ => Self::Blamed,
+        let is_last = attempt.saturating_add(excused) >= self.max_deliveries;
+        let is_free = if went_down {
+            losses < self.capped(FREE_RESTARTS)
+        } else {
+            losses < self.capped(SUSPECT_AFTER) && !is_last
+        };
+        // A dead letter leaves no record, so that its replay starts afresh.
+        if is_last && !is_free {
+            return if attempt < self.max_deliveries { Consequence::DeadLetter } else { Consequence::UseAttempt };
         }
+        if self.records.len() >= REMEMBERED {
+            self.records.pop_front();
+        }
+        let excused = excused + u32::from(is_free && !went_down);
+        self.records.push_back(Record { message, losses: losses.saturating_add(1), excused, went_down });
+        if is_free { Consequence::Repeat } else { Consequence::UseAttempt }
+    }
+
+    pub(super) fn on_response(&mut self, message: u64) {
+        self.take(message);
+    }
+
+    fn take(&mut self, message: u64) -> Option<Record> {
+        self.records.remove(self.records.iter().position(|record| record.message == message)?)
+    }
+
+    /// A message gets no more free repeats than retries.
+    fn capped(&self, losses: u32) -> u32 {
+        losses.min(self.max_deliveries.saturating_sub(1))
     }
 }

@@ -2,6 +2,7 @@
 
 mod application;
 mod gateway;
+mod losses;
 mod outages;
 mod post;
 mod wire;

@@ -35,8 +35,7 @@ impl Handler {
     /// `None` if messages are printed.
     pub(super) fn of(args: &ConsumeArgs, namespace: Option<&str>) -> Result<Option<Self>, Failure> {
         if let Some(url) = &args.post {
-            let post = Post::new(url, args.content_type.as_deref(), args.handler_timeout, args.concurrency)?;
-            return Ok(Some(Self::Post(if args.track.is_some() { post.with_results() } else { post }.into())));
+            return Ok(Some(Self::Post(Post::for_messages(url, args)?.into())));
         }
         let Some(script) = &args.exec else { return Ok(None) };
         let output = if args.json { Output::Stderr } else { Output::Stdout };

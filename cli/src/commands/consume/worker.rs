@@ -29,7 +29,7 @@ use crate::{output, printer};
 
 /// With `--idle` or `--max`, the worker exits if no handler could start for at least this long.
 const GIVE_UP: Duration = Duration::from_secs(3);
-/// Added to the grace period in an outage. Interrupted messages wait for the application, and are then posted one by one.
+/// Added to the grace period in an outage. Interrupted messages wait for the application, and are then posted again.
 const OUTAGE_GRACE: Duration = Duration::from_secs(3_600);
 
 /// The running handlers of one consumer.
@@ -61,6 +61,10 @@ impl<'a> Worker<'a> {
         let (handler, prints) = (&shared.handler, self.args.json || self.args.post.is_none());
         let closed = printer::closed();
         tokio::pin!(closed);
+        // A new subscription starts its first message at once, which must not exceed `--rate`.
+        let spacing = self.args.rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(rate.recip()));
+        // In an exclusive group, the old subscription keeps its partitions until its handlers have ended.
+        let (mut rejoin_at, may_overlap) = (Instant::now(), !self.args.is_exclusive());
         while wanted > 0 || !self.tasks.is_empty() {
             let (is_member, is_busy) = (consumer.jobs.is_some(), !self.tasks.is_empty());
             let room = is_member && wanted > 0 && self.tasks.len() < self.args.concurrency as usize;
@@ -70,6 +74,7 @@ impl<'a> Worker<'a> {
                 end = signals.next() => return Ok(end),
                 () = handler.until_down(), if is_member && is_busy => {
                     self.leave(consumer, self.args.handler_timeout.saturating_add(OUTAGE_GRACE));
+                    rejoin_at = Instant::now() + spacing;
                 }
                 () = self.acks.due(), if has_acks => self.acks.flush(&mut consumer.receipts),
                 Some(finished) = self.tasks.join_next() => {
@@ -81,7 +86,8 @@ impl<'a> Worker<'a> {
                 }
                 // A reader may leave once it has the output of the last message.
                 error = &mut closed, if prints => return if wanted > 0 { Err(output_failure(&error)) } else { Ok(End::Done) },
-                up = may_rejoin(&mut self.leaving, handler, patience), if !is_member && !is_busy => {
+                up = may_rejoin(&mut self.leaving, handler, patience, rejoin_at, is_busy),
+                    if !is_member && (may_overlap || !is_busy) => {
                     up?;
                     tokio::select! {
                         end = signals.next() => return Ok(end),
@@ -155,10 +161,20 @@ impl<'a> Worker<'a> {
     }
 }
 
-/// Waits until the old subscriptions have closed, or wait only for an unavailable broker, and the application is up.
-async fn may_rejoin(leaving: &mut JoinSet<()>, handler: &Handler, patience: Option<Duration>) -> Result<(), Failure> {
-    let _ = timeout(SETTLE, left(leaving)).await;
-    handler.until_up(patience).await
+/// Waits until `earliest` has passed and the application is up. Unless a handler still runs, the old subscriptions must also
+/// have closed, or wait only for an unavailable broker.
+async fn may_rejoin(
+    leaving: &mut JoinSet<()>,
+    handler: &Handler,
+    patience: Option<Duration>,
+    earliest: Instant,
+    is_busy: bool,
+) -> Result<(), Failure> {
+    if !is_busy {
+        let _ = timeout(SETTLE, left(leaving)).await;
+    }
+    sleep_until(earliest).await;
+    handler.until_up(patience.filter(|_| !is_busy)).await
 }
 
 async fn left(leaving: &mut JoinSet<()>) {
@@ -193,12 +209,12 @@ struct Finished {
 
 impl Shared {
     async fn handle(self: Arc<Self>, job: Job, broker: String) -> Finished {
-        let mut verdict = Verdict::Unfinished;
+        let mut verdict = None;
         let run = async {
             let Handled { verdict: given, exit, status } = self.handler.run(&job, &broker).await?;
-            verdict = given;
+            let verdict = verdict.insert(given);
             // A message that only waits for the application gets no line.
-            if self.json && (exit.is_some() || verdict != Verdict::Release) {
+            if self.json && (exit.is_some() || *verdict != Verdict::Release) {
                 // Printed before the message is settled: a repeated line is better than a missing one.
                 let line = output::to_json(&Line { exit, status, ..Line::new(&job, &broker) });
                 STDOUT.write(line.into_bytes()).await.map_err(|error| output_failure(&error))?;
@@ -211,6 +227,11 @@ impl Shared {
             _ = kill.wait_for(|kill| *kill) => Ok(()),
             () = job.cancelled() => Ok(()),
         };
+        let verdict = verdict.unwrap_or_else(|| match self.handler {
+            // The application may have acted on the request, and a release would repeat it.
+            Handler::Post(_) if self.max_deliveries == 1 => Verdict::Retry("the request was aborted".into()),
+            _ => Verdict::Unfinished,
+        });
         // Other programs may write entries without an id.
         let id = if job.id().is_empty() { format!("entry {}", job.entry()) } else { output::one_line(job.id()) };
         let is_unhandled = verdict.is_unhandled();
@@ -233,6 +254,8 @@ impl Shared {
                 tracing::warn!(code = "dead_lettered", "{id} is rejected: {reason}; see {}", see());
                 job.reject(reason)
             }
+            // The client reports why. It acknowledges a cancelled job, and counts the attempt after a lost permit.
+            Verdict::Retry(reason) if job.is_cancelled() => job.retry(reason),
             Verdict::Retry(reason) => {
                 let (limit, if_retried) = (self.max_deliveries, format!("{id} will be retried: {reason}"));
                 if job.attempt() >= limit {

@@ -14,10 +14,11 @@ pub(super) fn readiness(process: &Running) -> String {
     get(line.split("http://").nth(1).unwrap().trim_end_matches(['"', '}']), "/readyz").text().into()
 }
 
-/// Waits until the worker has printed a success for `count` different bodies.
-fn until_done(worker: &Running, count: usize) {
+/// Waits until the worker has printed a success for `count` different bodies, each in its first attempt.
+pub(super) fn until_done(worker: &Running, count: usize) {
     let body = |line: String| {
         let line: serde_json::Value = serde_json::from_str(&line).unwrap();
+        assert!(line["status"] != 200 || line["attempt"] == 1, "{line}");
         (line["status"] == 200).then(|| line["body"].to_string())
     };
     eventually(|| worker.lines().into_iter().filter_map(body).collect::<BTreeSet<_>>(), |done| done.len() == count);
@@ -77,7 +78,7 @@ fn restarts_in_the_middle_of_requests_use_no_attempt() {
         _ => respond("200 OK"),
     });
     send(&redis, "1\n2\n3\n4\n5\n6\n");
-    until_done(&consume(&redis, &app.url(), &[ONE_ATTEMPT, "--concurrency=4", "--handler-timeout=1h"]), 6);
+    until_done(&consume(&redis, &app.url(), &["--concurrency=4", "--handler-timeout=1h"]), 6);
     assert_eq!(dead_letters(&redis).len(), 0);
 }
 
@@ -87,7 +88,7 @@ fn a_connection_that_closes_when_it_is_reused_costs_no_attempt() {
     let redis = Redis::start();
     let app = Application::start(|_, earlier| if earlier.len() % 3 == 1 { Action::Close } else { respond("200 OK") });
     send(&redis, &(0..20).map(|n| format!("{n}\n")).collect::<String>());
-    until_done(&consume(&redis, &app.url(), &[ONE_ATTEMPT]), 20);
+    until_done(&consume(&redis, &app.url(), &[]), 20);
 }
 
 #[test]
@@ -96,7 +97,7 @@ fn a_tcp_proxy_without_its_application_counts_as_down() {
     let (redis, app) = (Redis::start(), Application::start(|_, _| respond("200 OK")));
     app.close_at_once(true);
     send(&redis, "1\n2\n3\n");
-    let worker = consume(&redis, &app.url(), &[ONE_ATTEMPT]);
+    let worker = consume(&redis, &app.url(), &[]);
     worker.until_said("connections are closed as soon as they open");
     app.close_at_once(false);
     until_done(&worker, 3);

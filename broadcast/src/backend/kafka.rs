@@ -45,11 +45,21 @@ impl Kafka {
             set_tls_files(&mut config, files);
         }
         let cluster = Cluster::new(config, timeout);
-        let connected = within(timeout, cluster.connect()).await;
+        let connected = within(timeout, cluster.connect())
+            .await
+            .map_err(|error| if prefix.is_empty() { suggest_login(error) } else { error });
         connected
             .map_err(|error| error.context(format_args!("cannot connect to Kafka at {}", addresses.join(", "))))?;
         Ok(Self(Arc::new(cluster)))
     }
+}
+
+/// A listener that requires SASL closes the connection of an anonymous client without a reply.
+fn suggest_login(error: Error) -> Error {
+    if !["brokers are down", "Disconnected"].iter().any(|text| error.to_string().contains(text)) {
+        return error;
+    }
+    Error::new(error.kind(), format_args!("{error}; if the port requires SASL, add USER:PASSWORD@ to the URL"))
 }
 
 fn sasl_mechanism(name: Option<String>) -> Result<String, Error> {

@@ -67,7 +67,9 @@ pub(super) fn convert_code(code: Code) -> Error {
     let (kind, hint) = match code {
         Code::MessageSizeTooLarge | Code::MessageBatchTooLarge => (TooLarge, "; see the topic's max.message.bytes"),
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => (Refused, "; check the ACLs"),
-        Code::PolicyViolation | Code::InvalidTopic | Code::InvalidRecord => (Refused, ""),
+        Code::InvalidTopic => (Refused, "; the name may differ from another topic's only in '.' and '_'"),
+        Code::InvalidRecord => (Refused, "; messages have no key, so the topic's cleanup.policy must be delete"),
+        Code::PolicyViolation => (Refused, ""),
         Code::AutoOffsetReset | Code::LogTruncation => (Unavailable, "; unread messages were deleted"),
         _ => (Unavailable, ""),
     };

@@ -71,7 +71,7 @@ impl Cluster {
     }
 
     pub(super) async fn connect(&self) -> Result<(), Error> {
-        self.connection().await.map(drop)
+        self.connection(|_| true).await.map(drop)
     }
 
     /// Creates the topic if it is missing, and returns its partitions.
@@ -89,18 +89,26 @@ impl Cluster {
 
     /// Writes to partition 0. Every subscriber reads all messages anyway, and one partition keeps them in order.
     pub(super) async fn produce(&self, topic: &str, body: &[u8]) -> Result<(), Error> {
-        let connection = self.connection().await?;
+        let connection = self.connection(|current| current.producer.client().client().fatal_error().is_none()).await?;
         let producer = connection.producer.client();
         let sent = producer.send(FutureRecord::<(), _>::to(topic).partition(0).payload(body), Duration::ZERO);
         let Err((error, _)) = connection.fail_if_cancelled(sent).await else { return Ok(()) };
-        if let Some((_, reason)) = producer.client().fatal_error() {
+        if let Some((code, reason)) = producer.client().fatal_error() {
+            // Before version 2.8, Kafka requires a permission on the cluster for idempotence.
+            let is_refused = matches!(code, Code::ClusterAuthorizationFailed | Code::UnsupportedFeature);
+            if is_refused && self.is_idempotent.swap(false, Ordering::Relaxed) {
+                tracing::warn!("Kafka refuses idempotent writes, so a message can arrive twice after a leader change");
+            }
             return Err(Error::unavailable(reason));
         }
         let code = error.rdkafka_error_code();
         let is_missing =
             matches!(code, Some(Code::UnknownTopic | Code::UnknownPartition | Code::UnknownTopicOrPartition));
+        let is_denied = code == Some(Code::TopicAuthorizationFailed);
+        // Later versions refuse idempotence to a user who may write no topic, and allow it with the first permission.
+        self.is_idempotent.fetch_or(is_denied, Ordering::Relaxed);
         // The producer remembers these errors for minutes, also after an operator has removed their cause.
-        if is_missing || code == Some(Code::TopicAuthorizationFailed) {
+        if is_missing || is_denied {
             connection.status.fail(Error::unavailable("the connection to Kafka is being replaced"));
         }
         if is_missing {
@@ -147,21 +155,14 @@ impl Cluster {
         &self,
         call: impl FnOnce(&BaseConsumer<Status>) -> KafkaResult<T> + Send + 'static,
     ) -> Result<T, Error> {
-        let connection = self.connection().await?;
+        let connection = self.connection(|_| true).await?;
         let result = connection.fail_if_cancelled(connection.lookups.run(with_errors(call))).await?;
         result.map_err(|error| connection.status.explain(&error))
     }
 
-    async fn connection(&self) -> Result<Arc<Connection>, Error> {
-        let is_usable = |connection: &Connection| {
-            let fatal = connection.producer.client().client().fatal_error().map(|(code, _)| code);
-            // Before version 2.8, Kafka requires a permission on the cluster for idempotence.
-            if let Some(Code::ClusterAuthorizationFailed | Code::UnsupportedFeature) = fatal {
-                tracing::warn!("Kafka refuses idempotent writes, so a message can arrive twice after a leader change");
-                self.is_idempotent.store(false, Ordering::Relaxed);
-            }
-            fatal.is_none() && connection.status.failure().is_none()
-        };
+    /// Replaces a connection that has failed, or that does not suit the caller.
+    async fn connection(&self, suits: fn(&Connection) -> bool) -> Result<Arc<Connection>, Error> {
+        let is_usable = |connection: &Connection| suits(connection) && connection.status.failure().is_none();
         self.connection.get(is_usable, || self.open().boxed()).await
     }
 

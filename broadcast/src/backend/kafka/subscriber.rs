@@ -8,7 +8,7 @@ use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::{Message, Offset, TopicPartitionList};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::cluster::{Cluster, Offsets, end_offsets, partitions};
@@ -20,6 +20,8 @@ use crate::retry::retry;
 
 /// The time between checks of the partitions, their leaders and open transactions.
 const CHECK: Duration = Duration::from_secs(5);
+/// Only a fetch shows whether the user may read. Kafka answers one for this offset at once, and without records.
+const BEYOND_THE_END: i64 = 1 << 62;
 
 pub(super) struct Subscriber {
     consumer: Native<StreamConsumer<Status>>,
@@ -43,16 +45,18 @@ impl Subscriber {
             .set("check.crcs", "true")
             .set("queued.max.messages.kbytes", "1024")
             .set("queued.min.messages", "10000")
-            // The pause while that buffer is full. The default of 1 s would limit a subscriber to one buffer per second.
+            // The first fetch is meant to fail, so this pause delays the first message.
+            .set("fetch.error.backoff.ms", "100")
+            // The pause while the buffer is full. The default of 1 s would limit a subscriber to one buffer per second.
             .set("fetch.queue.backoff.ms", "10");
         let status = Status::default();
         let consumer: Native<StreamConsumer<Status>> = Native::create(&config, status.clone())?;
-        let mut assignment = TopicPartitionList::new();
-        for (partition, offset) in &start {
-            let added = assignment.add_partition_offset(topic, *partition, Offset::Offset(*offset));
-            added.map_err(|error| convert(&error))?;
+        // A quota can hold the reply back. A refusal then ends the subscription later.
+        if let Some(partition) = start.keys().next() {
+            assign(&consumer, topic, &[(*partition, BEYOND_THE_END)].into()).await?;
+            timeout(cluster.timeout() / 2, check_readable(consumer.client(), &status)).await.unwrap_or(Ok(()))?;
         }
-        consumer.run(move |consumer| consumer.assign(&assignment)).await?.map_err(|error| convert(&error))?;
+        assign(&consumer, topic, &start).await?;
 
         let (sender, findings) = mpsc::channel(1);
         let monitor = Monitor {
@@ -77,9 +81,7 @@ impl Source for Subscriber {
                     Err(error) => error,
                 },
             };
-            if self.status.failure().is_some() || !is_harmless(&error) {
-                return Err(self.status.explain(&error));
-            }
+            check_error(&error, &self.status)?;
         }
     }
 
@@ -87,6 +89,29 @@ impl Source for Subscriber {
     async fn close(self: Box<Self>) -> Result<(), Error> {
         Ok(())
     }
+}
+
+async fn assign(consumer: &Native<StreamConsumer<Status>>, topic: &str, offsets: &Offsets) -> Result<(), Error> {
+    let mut assignment = TopicPartitionList::new();
+    for (partition, offset) in offsets {
+        assignment.add_partition_offset(topic, *partition, Offset::Offset(*offset)).map_err(|error| convert(&error))?;
+    }
+    consumer.run(move |consumer| consumer.assign(&assignment)).await?.map_err(|error| convert(&error))
+}
+
+/// Waits for the reply to a fetch from [`BEYOND_THE_END`].
+async fn check_readable(consumer: &StreamConsumer<Status>, status: &Status) -> Result<(), Error> {
+    loop {
+        match consumer.recv().await {
+            Ok(_) | Err(KafkaError::MessageConsumption(Code::AutoOffsetReset)) => return Ok(()),
+            Err(error) => check_error(&error, status)?,
+        }
+    }
+}
+
+/// Fails if the consumer cannot continue after `error`.
+fn check_error(error: &KafkaError, status: &Status) -> Result<(), Error> {
+    if status.failure().is_none() && is_harmless(error) { Ok(()) } else { Err(status.explain(error)) }
 }
 
 /// Whether the consumer continues at its position: the error concerns one broker's connection, or the unused group.

@@ -1,6 +1,7 @@
 //! Kafka: a topic per channel. A subscriber fetches every partition from its end, without joining a group or committing.
 
 mod cluster;
+mod monitor;
 mod native;
 mod status;
 mod subscriber;

@@ -23,6 +23,8 @@ use crate::backend::slot::Slot;
 /// The range that every timeout setting of librdkafka accepts.
 const SHORTEST_TIMEOUT: Duration = Duration::from_secs(1);
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long Kafka may ignore a consumer's connection to enforce a quota. One fetch usually costs at most 11 s.
+const LONGEST_THROTTLE: Duration = Duration::from_secs(30);
 /// How long the first request of a connection runs before the client's errors are read. It doubles with each repetition.
 const FIRST_WAIT: Duration = Duration::from_millis(250);
 /// How long a request to create a topic runs alone. Without a controller, it waits for the whole timeout.
@@ -68,6 +70,11 @@ impl Cluster {
 
     pub(super) fn timeout(&self) -> Duration {
         self.timeout
+    }
+
+    /// The timeout for requests on a connection that fetches.
+    pub(super) fn throttled_timeout(&self) -> Duration {
+        LONGEST_TIMEOUT.min(self.timeout + LONGEST_THROTTLE)
     }
 
     pub(super) async fn connect(&self) -> Result<(), Error> {

@@ -1,25 +1,22 @@
-//! A consumer with assigned partitions, and the checks for what librdkafka does not report.
+//! A consumer with assigned partitions.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::{Message, Offset, TopicPartitionList};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::cluster::{Cluster, Offsets, end_offsets, partitions};
+use super::cluster::{Cluster, Offsets};
+use super::monitor::Monitor;
 use super::native::Native;
 use super::status::{Status, convert};
 use crate::Error;
 use crate::backend::{Event, Source, async_trait};
-use crate::retry::retry;
 
-/// The time between checks of the partitions, their leaders and open transactions.
-const CHECK: Duration = Duration::from_secs(5);
 /// Only a fetch shows whether the user may read. Kafka answers one for this offset at once, and without records.
 const BEYOND_THE_END: i64 = 1 << 62;
 
@@ -42,6 +39,7 @@ impl Subscriber {
             // Skipping deleted records must be a gap.
             .set("auto.offset.reset", "error")
             .set("isolation.level", "read_committed")
+            .set("socket.timeout.ms", cluster.throttled_timeout().as_millis().to_string())
             .set("check.crcs", "true")
             .set("queued.max.messages.kbytes", "1024")
             .set("queued.min.messages", "10000")
@@ -59,13 +57,8 @@ impl Subscriber {
         assign(&consumer, topic, &start).await?;
 
         let (sender, findings) = mpsc::channel(1);
-        let monitor = Monitor {
-            cluster: Arc::clone(cluster),
-            consumer: consumer.clone(),
-            topic: topic.into(),
-            assigned: start.into_keys().collect(),
-        };
-        Ok(Self { consumer, status, findings, _monitor: AbortOnDropHandle::new(tokio::spawn(monitor.run(sender))) })
+        let monitor = Monitor::new(Arc::clone(cluster), consumer.clone(), topic, start, sender);
+        Ok(Self { consumer, status, findings, _monitor: AbortOnDropHandle::new(tokio::spawn(monitor.run())) })
     }
 }
 
@@ -124,59 +117,4 @@ fn is_harmless(error: &KafkaError) -> bool {
             code,
             Some(CoordinatorLoadInProgress | CoordinatorNotAvailable | GroupAuthorizationFailed | NotCoordinator)
         )
-}
-
-/// librdkafka waits in silence for a leader or the end of a transaction, and does not read new partitions.
-struct Monitor {
-    cluster: Arc<Cluster>,
-    consumer: Native<StreamConsumer<Status>>,
-    topic: String,
-    assigned: Vec<i32>,
-}
-
-impl Monitor {
-    /// Runs until the subscriber ends.
-    async fn run(self, findings: mpsc::Sender<Result<Event, Error>>) {
-        let mut is_held = false;
-        loop {
-            let finding = match self.check().await {
-                Ok(Some(partition)) => {
-                    is_held = true;
-                    Ok(Event::Interrupted(Error::unavailable(format_args!(
-                        "an open transaction holds up partition {partition} of the Kafka topic until it ends"
-                    ))))
-                }
-                Ok(None) if std::mem::take(&mut is_held) => Ok(Event::Resumed),
-                Ok(None) => continue,
-                Err(error) => Err(error),
-            };
-            if findings.send(finding).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Returns a partition with a record that is stored, but still unreadable after [`CHECK`].
-    async fn check(&self) -> Result<Option<i32>, Error> {
-        // This lookup uses other connections than the consumer, so its failure is no reason for a gap.
-        let stored = self.cluster.high_watermarks(&self.topic, self.assigned.clone());
-        let (stored, ()) = tokio::join!(stored, sleep(CHECK));
-        let (count, readable) = retry(self.cluster.timeout(), || self.look_up()).await?;
-        if count != self.assigned.len() {
-            let problem = format!("the Kafka topic changed from {} to {count} partitions", self.assigned.len());
-            return Err(Error::unavailable(problem));
-        }
-        let is_held = |(partition, end): &(i32, i64)| readable.get(partition).is_some_and(|stable| stable < end);
-        Ok(stored.unwrap_or_default().into_iter().find(is_held).map(|(partition, _)| partition))
-    }
-
-    /// Returns the number of partitions and their last stable offsets, over the connections that the consumer fetches from.
-    async fn look_up(&self) -> Result<(usize, Offsets), Error> {
-        let (topic, timeout) = (self.topic.clone(), self.cluster.timeout());
-        let found = self.consumer.run(move |consumer| match partitions(consumer.client(), &topic, timeout)? {
-            found if found.is_empty() => Ok((0, Offsets::new())),
-            found => Ok((found.len(), end_offsets(consumer, &topic, &found, timeout)?)),
-        });
-        found.await?.map_err(|error| convert(&error))
-    }
 }

@@ -25,7 +25,7 @@ pub(super) struct Monitor {
     topic: String,
     /// The high watermark of each assigned partition, from at least [`CHECK`] ago.
     stored: Offsets,
-    findings: mpsc::Sender<Result<Event, Error>>,
+    findings: mpsc::Sender<Result<Option<Event>, Error>>,
 }
 
 impl Monitor {
@@ -34,12 +34,13 @@ impl Monitor {
         consumer: Native<StreamConsumer<Status>>,
         topic: &str,
         start: Offsets,
-        findings: mpsc::Sender<Result<Event, Error>>,
+        findings: mpsc::Sender<Result<Option<Event>, Error>>,
     ) -> Self {
         Self { cluster, consumer, topic: topic.into(), stored: start, findings }
     }
 
-    /// Runs until the subscriber ends.
+    /// Runs until the subscriber ends. Every check sends a result, so the checks pause while the handler is busy, and
+    /// their log lines do not pile up in the consumer's queue.
     pub(super) async fn run(mut self) {
         let mut is_held = false;
         loop {
@@ -47,12 +48,11 @@ impl Monitor {
             let finding = match self.check(&mut is_held).await {
                 Ok(Some(partition)) => {
                     is_held = true;
-                    Ok(Event::Interrupted(Error::unavailable(format_args!(
+                    Ok(Some(Event::Interrupted(Error::unavailable(format_args!(
                         "an open transaction holds up partition {partition} of the Kafka topic until it ends"
-                    ))))
+                    )))))
                 }
-                Ok(None) if std::mem::take(&mut is_held) => Ok(Event::Resumed),
-                Ok(None) => continue,
+                Ok(None) => Ok(std::mem::take(&mut is_held).then_some(Event::Resumed)),
                 Err(error) => Err(error),
             };
             if self.findings.send(finding).await.is_err() {
@@ -77,7 +77,7 @@ impl Monitor {
                 let error =
                     Error::unavailable("Kafka answers, but not this subscriber; check the user's consumer_byte_rate");
                 // Waiting for a busy handler would let the lookup expire.
-                _ = self.findings.try_send(Ok(Event::Interrupted(error)));
+                _ = self.findings.try_send(Ok(Some(Event::Interrupted(error))));
             }
         };
         if count != assigned {

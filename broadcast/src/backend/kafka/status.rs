@@ -3,6 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rdkafka::ClientContext;
+use rdkafka::client::DefaultClientContext;
+use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
@@ -41,6 +43,19 @@ impl Status {
 }
 
 impl ClientContext for Status {
+    /// librdkafka keeps its offset in a topic that was deleted and created again, and so skips the first records. Its debug
+    /// log is the only place in which the `rdkafka` crate shows a topic's id.
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, line: &str) {
+        const UNKNOWN_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
+        if line.split_once(" changed id from ").is_some_and(|(_, ids)| !ids.contains(UNKNOWN_ID)) {
+            self.fail(Error::unavailable("the Kafka topic was deleted and created again"));
+        }
+        match level {
+            RDKafkaLogLevel::Debug => tracing::trace!(target: "librdkafka", "{facility} {line}"),
+            _ => DefaultClientContext.log(level, facility, line),
+        }
+    }
+
     fn error(&self, error: KafkaError, reason: &str) {
         let previous = self.state().cause.replace(reason.into());
         // librdkafka also reports a connection that breaks during the login as an authentication error.

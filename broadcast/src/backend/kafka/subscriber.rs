@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::{Message, Offset, TopicPartitionList};
@@ -23,7 +24,7 @@ const BEYOND_THE_END: i64 = 1 << 62;
 pub(super) struct Subscriber {
     consumer: Native<StreamConsumer<Status>>,
     status: Status,
-    findings: mpsc::Receiver<Result<Event, Error>>,
+    findings: mpsc::Receiver<Result<Option<Event>, Error>>,
     _monitor: AbortOnDropHandle<()>,
 }
 
@@ -40,6 +41,9 @@ impl Subscriber {
             .set("auto.offset.reset", "error")
             .set("isolation.level", "read_committed")
             .set("socket.timeout.ms", cluster.throttled_timeout().as_millis().to_string())
+            // For `Status::log`.
+            .set("debug", "topic")
+            .set_log_level(RDKafkaLogLevel::Debug)
             .set("check.crcs", "true")
             .set("queued.max.messages.kbytes", "1024")
             .set("queued.min.messages", "10000")
@@ -68,7 +72,10 @@ impl Source for Subscriber {
         loop {
             let error = tokio::select! {
                 biased;
-                Some(finding) = self.findings.recv() => return finding,
+                Some(finding) = self.findings.recv() => match self.status.failure().map_or(finding, Err)? {
+                    Some(event) => return Ok(event),
+                    None => continue,
+                },
                 received = self.consumer.client().recv() => match received {
                     Ok(record) => return Ok(Event::Message(Bytes::copy_from_slice(record.payload().unwrap_or_default()))),
                     Err(error) => error,

@@ -57,8 +57,13 @@ deploy_programs() {
 }
 
 broadcast_programs() {
-  kafka_build_programs
+  kafka_programs
   debian_programs redis-server nats-server rabbitmq-server
+}
+
+kafka_programs() {
+  kafka_build_programs
+  maven_jars broadcast/tests/servers/pom.xml "$CARGO_TARGET_DIR/kafka"
 }
 
 # Debian keeps the server's programs out of PATH.
@@ -73,6 +78,18 @@ postgres_programs() {
 kafka_build_programs() {
   debian_programs cc=build-essential make pkg-config
   pkg-config --exists openssl || debian_programs libssl-dev
+}
+
+# Usage: maven_jars POM FOLDER
+# Installs Java, and replaces the jars in FOLDER with the runtime dependencies of POM, for `java -cp 'FOLDER/*'`.
+maven_jars() {
+  debian_programs java=default-jre-headless mvn=maven
+  # The copy of POM is written last, so it marks a complete folder.
+  if cmp --silent "$1" "$2/pom.xml"; then return 0; fi
+  rm -f "$2"/*.jar "$2/pom.xml"
+  mvn --batch-mode --quiet --file "$1" org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
+    -DincludeScope=runtime -Dmdep.prependGroupId -DoutputDirectory="$(realpath -m "$2")" || exit 1
+  cp "$1" "$2/pom.xml"
 }
 
 # Usage: cargo_program NAME ARGUMENT...

@@ -1,11 +1,12 @@
-//! Compares the throughput of this crate with the bare clients, on a NATS server and a RabbitMQ node that it starts.
+//! Compares the throughput of this crate with the bare clients, on NATS, RabbitMQ and Kafka servers that it starts.
 //!
-//! `cargo bench --features nats,rabbitmq [-- ROUNDS [TEXT]]`, where TEXT selects rows. Each round runs both sides back to
+//! `.ci/broadcast --bench [ROUNDS [TEXT]]`, where TEXT selects rows. Each round runs both sides back to
 //! back, in alternating order. The result is the median of the rounds' ratios.
 //!
-//! The manual's figures are from 21 rounds against `async-nats` on NATS 2.9.10 with file storage, and against `lapin` on
-//! RabbitMQ 3.10.8. The client and the server share two cores. Both sides confirm every publish and have one subscriber
-//! with the same prefetch and acknowledgements, but the bare loop has no retries, timeouts or gap detection.
+//! The manual's figures are from 21 rounds against `async-nats` on NATS 2.9.10 with file storage, `lapin` on RabbitMQ
+//! 3.10.8, and `rdkafka` on Kafka 4.4.0. The client and the server share two cores. Both sides confirm every publish and
+//! have one subscriber with the same prefetch and acknowledgements, but the bare loop has no retries, timeouts or gap
+//! detection.
 
 #![allow(clippy::unwrap_used, reason = "a benchmark")]
 
@@ -13,7 +14,7 @@
 mod servers;
 
 use std::hint::black_box;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use async_nats::jetstream::{self, consumer, stream};
 use flota_broadcast::{Bytes, Message, Outcome};
@@ -23,6 +24,10 @@ use lapin::options::{
 };
 use lapin::types::AMQPValue;
 use lapin::{Connection, ConnectionProperties, ExchangeKind};
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::consumer::{Consumer, StreamConsumer};
+use rdkafka::producer::{FutureProducer, FutureRecord};
+use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
 use tokio::sync::oneshot;
 
 const BODY: Bytes = Bytes::from_static(&[b'x'; 64]);
@@ -54,8 +59,12 @@ fn main() {
     drop(server);
 
     let port = flota_test_support::free_tcp_port();
-    let _node = servers::RabbitMq::start(port, None);
+    let node = servers::RabbitMq::start(port, None);
     runtime.block_on(compare("RabbitMQ", format!("amqp://{}@127.0.0.1:{port}", servers::LOGIN), rounds, bare_rabbitmq));
+    drop(node);
+
+    let node = servers::KafkaNode::for_benchmark();
+    runtime.block_on(compare("Kafka", format!("kafka://{}", node.address()), rounds, bare_kafka));
 }
 
 /// Skips the flags that cargo adds.
@@ -124,10 +133,10 @@ async fn wrapped(url: &str, name: &str, workload: Workload) -> f64 {
     let handler = move |message: Message| {
         black_box(message.body());
         count += 1;
-        if count == workload.messages {
+        if count == workload.messages + 1 {
             finish.take().unwrap().send(()).unwrap();
         }
-        let started = started.take();
+        let started = started.take_if(|_| count > 1);
         async move {
             if let Some(started) = started {
                 started.await?;
@@ -136,9 +145,12 @@ async fn wrapped(url: &str, name: &str, workload: Workload) -> f64 {
         }
     };
     let subscription = channel.subscribe(handler).await.unwrap();
+    // librdkafka connects on first use, so the first message is not timed.
+    channel.publish(BODY).await.unwrap();
+    subscription.until(|stats| stats.handled == 1).await;
     let rate = measure(workload, async || channel.publish(BODY).await.unwrap(), start, finished).await;
     let stats = subscription.stop().await;
-    assert_eq!((stats.handled, stats.gaps), (workload.messages, 0));
+    assert_eq!((stats.handled, stats.gaps), (workload.messages + 1, 0));
     rate
 }
 
@@ -151,7 +163,7 @@ async fn bare_nats(url: &str, name: &str, workload: Workload) -> f64 {
     let config = consumer::pull::Config {
         deliver_policy: consumer::DeliverPolicy::New,
         ack_policy: consumer::AckPolicy::None,
-        inactive_threshold: std::time::Duration::from_secs(30),
+        inactive_threshold: Duration::from_secs(30),
         memory_storage: true,
         ..Default::default()
     };
@@ -210,4 +222,50 @@ async fn bare_rabbitmq(url: &str, name: &str, workload: Workload) -> f64 {
     let rate = measure(workload, publish, start, async { subscriber.await.unwrap() }).await;
     publisher.exchange_delete(name.into(), ExchangeDeleteOptions::default()).await.unwrap();
     rate
+}
+
+/// Idempotent publishes, and a consumer of an assigned partition with the same batches and buffer as the backend's.
+async fn bare_kafka(url: &str, name: &str, workload: Workload) -> f64 {
+    let config = |settings: &[(&str, &str)]| -> ClientConfig {
+        let servers = [("bootstrap.servers", url.trim_start_matches("kafka://"))];
+        servers.iter().chain(settings).map(|(key, value)| (key.to_string(), value.to_string())).collect()
+    };
+    let admin: AdminClient<_> = config(&[]).create().unwrap();
+    let topic = NewTopic::new(name, 1, TopicReplication::Fixed(1));
+    admin.create_topics([&topic], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
+    let producer = config(&[("enable.idempotence", "true"), ("linger.ms", "0"), ("batch.size", "16384")]);
+    let producer: FutureProducer = producer.create().unwrap();
+    let publish = async || {
+        let record = FutureRecord::<(), _>::to(name).partition(0).payload(&[b'x'; 64]);
+        producer.send(record, Duration::ZERO).await.unwrap();
+    };
+    let consumer = config(&[
+        ("group.id", "bench"),
+        ("enable.auto.commit", "false"),
+        ("enable.auto.offset.store", "false"),
+        ("check.crcs", "true"),
+        ("queued.max.messages.kbytes", "1024"),
+        ("queued.min.messages", "10000"),
+        ("fetch.queue.backoff.ms", "10"),
+    ]);
+    let consumer: StreamConsumer = consumer.create().unwrap();
+    // librdkafka connects on first use, which must not be timed.
+    publish().await;
+    let mut assignment = TopicPartitionList::new();
+    assignment.add_partition_offset(name, 0, Offset::Offset(0)).unwrap();
+    consumer.assign(&assignment).unwrap();
+    consumer.recv().await.unwrap();
+    let (start, started) = oneshot::channel();
+    let subscriber = tokio::spawn(async move {
+        started.await.unwrap();
+        let mut messages = consumer.stream();
+        for _ in 0..workload.messages {
+            black_box(messages.next().await.unwrap().unwrap().payload());
+        }
+        drop(messages);
+        consumer
+    });
+    // Closing the consumer must not be timed either.
+    let mut finished = None;
+    measure(workload, publish, start, async { finished = Some(subscriber.await.unwrap()) }).await
 }

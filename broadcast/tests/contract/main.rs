@@ -1,7 +1,7 @@
 //! The contract suite on every backend, and the tests that concern only one of them.
 //!
-//! Needs `redis-server`, `nats-server` and `rabbitmq-server`. Select a backend by name, as in
-//! `cargo test --all-features nats::`. `FLOTA_TEST_KAFKA=HOST:PORT` replaces the mock cluster with a real one.
+//! Needs `redis-server`, `nats-server`, `rabbitmq-server`, Java 17, and the jars of Apache Kafka in the folder that
+//! `FLOTA_KAFKA_JARS` names. Select a backend by name, as in `cargo test --all-features nats::`.
 //!
 //! One suite runs on every backend. It cuts and freezes connections, kills subscribers and brokers, stalls handlers,
 //! and uses mutual TLS.
@@ -9,12 +9,8 @@
 //! ```sh
 //! .ci/run broadcast    # installs the servers, and runs the suite
 //! .ci/run stall        # stalls a subscriber for 70 s on each backend
-//! cd broadcast
-//! FLOTA_TEST_KAFKA=localhost:9092 cargo test --all-features kafka::
+//! .ci/run kafka        # installs and tests only Kafka
 //! ```
-//!
-//! `FLOTA_TEST_KAFKA` names a plaintext listener without authentication. The suite leaves topics named `flota-test.*`
-//! and `price-invalidations` there, and skips the test that restarts the cluster. `kafka::faults` always uses the mock.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 

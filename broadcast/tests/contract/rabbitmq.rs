@@ -66,9 +66,9 @@ impl Rig for Rabbit {
         Self::on(port, node).await
     }
 
-    async fn start_unshared() -> Option<Self> {
+    async fn start_unshared() -> Self {
         let (port, node) = blocking(start_node);
-        Some(Self::on(port, node).await)
+        Self::on(port, node).await
     }
 
     fn url(&self) -> String {
@@ -273,7 +273,7 @@ async fn an_oversized_message_does_not_fail_its_neighbours() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_memory_alarm_is_named_and_does_not_end_subscriptions() {
-    let rig = Rabbit::start_unshared().await.unwrap();
+    let rig = Rabbit::start_unshared().await;
     let channel = open(&rig.url(), "prices").await;
     let mut recorder = Recorder::subscribe(&channel).await;
     rig.control(&["set_vm_memory_high_watermark", "0"]);

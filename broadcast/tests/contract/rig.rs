@@ -25,8 +25,8 @@ pub(crate) trait Rig: Sized {
     async fn start() -> Self;
 
     /// Starts a broker that [`restart`](Self::restart) may kill, if [`start`](Self::start) shares one between tests.
-    async fn start_unshared() -> Option<Self> {
-        Some(Self::start().await)
+    async fn start_unshared() -> Self {
+        Self::start().await
     }
 
     /// The URL of a connection over the link.

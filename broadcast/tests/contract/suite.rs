@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use flota_broadcast::{Bytes, ErrorKind, Message, Options, Outcome};
-use flota_test_support::{assert_timing, report_skip};
+use flota_test_support::assert_timing;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::Command;
@@ -256,7 +256,7 @@ pub(crate) async fn a_silent_connection_is_detected<R: Rig>() {
 }
 
 pub(crate) async fn a_broker_that_restarts_empty_is_a_gap<R: Rig>() {
-    let Some(mut rig) = R::start_unshared().await else { return report_skip("the suite cannot restart this broker") };
+    let mut rig = R::start_unshared().await;
     let channel = open(&rig.url(), &unique_name()).await;
     let mut recorder = Recorder::subscribe(&channel).await;
     for body in numbers(20) {

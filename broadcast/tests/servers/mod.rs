@@ -2,7 +2,10 @@
 
 #![allow(dead_code, reason = "the benchmark uses only some of the servers")]
 
+mod kafka;
+
 use std::fs::{self, File};
+use std::io::Write;
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -13,13 +16,17 @@ use flota_test_support::certs::{Authority, Identity};
 use flota_test_support::free_tcp_port;
 use flota_test_support::wait::Deadline;
 
+pub(crate) use self::kafka::KafkaNode;
+
 /// Has characters that a URL must encode.
 pub(crate) const PASSWORD: &str = "s3c@r/et";
 pub(crate) const LOGIN: &str = "app:s3c%40r%2Fet";
 
 /// Runs a command until standard input closes, kills its process group, and deletes the folder `$0`. The server thus also ends when the test
-/// process is killed, or when a static holds it.
-const SUPERVISOR: &str = r#"setsid "$@" & read -r _; kill -s KILL -- "-$!"; wait; rm -rf "$0""#;
+/// process is killed, or when a static holds it. A line on standard input kills the command and runs it again.
+const SUPERVISOR: &str = r#"again=yes
+    while [ "$again" ]; do setsid "$@" & read -r again; kill -s KILL -- "-$!"; wait; done
+    rm -rf "$0""#;
 
 /// A server with its own empty folder. Dropping it sends SIGKILL and deletes the folder.
 pub(crate) struct Server {
@@ -37,16 +44,27 @@ impl Server {
         supervisor.stdin(Stdio::piped()).stdout(log.try_clone().unwrap()).stderr(log);
         prepare(&folder, &mut supervisor);
         let server = Self { supervisor: supervisor.spawn().unwrap(), folder };
+        server.wait_for_log(ready, 1);
+        server
+    }
+
+    /// Sends SIGKILL, and starts the server again in the same folder.
+    fn restart(&self, ready: &str) {
+        let starts = self.log().matches(ready).count();
+        writeln!(self.supervisor.stdin.as_ref().unwrap(), "again").unwrap();
+        self.wait_for_log(ready, starts + 1);
+    }
+
+    fn wait_for_log(&self, text: &str, times: usize) {
         // RabbitMQ logs nothing while Erlang starts.
         let mut deadline = Deadline::after(Duration::from_secs(180));
-        while !server.log().contains(ready) {
-            let log = server.log();
+        while self.log().matches(text).count() < times {
+            let log = self.log();
             let is_missing = log.contains("failed to execute") || log.contains(": not found");
             assert!(!is_missing, "install redis-server, nats-server and rabbitmq-server:\n{log}");
-            deadline.observe((command, log));
+            deadline.observe((text, log));
             std::thread::sleep(Duration::from_millis(20));
         }
-        server
     }
 
     pub(crate) fn log(&self) -> String {

@@ -1,8 +1,10 @@
 //! A consumer with assigned partitions.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -24,6 +26,7 @@ const BEYOND_THE_END: i64 = 1 << 62;
 pub(super) struct Subscriber {
     consumer: Native<StreamConsumer<Status>>,
     status: Status,
+    batch: Batch,
     findings: mpsc::Receiver<Result<Option<Event>, Error>>,
     _monitor: AbortOnDropHandle<()>,
 }
@@ -62,7 +65,13 @@ impl Subscriber {
 
         let (sender, findings) = mpsc::channel(1);
         let monitor = Monitor::new(Arc::clone(cluster), consumer.clone(), topic, start, sender);
-        Ok(Self { consumer, status, findings, _monitor: AbortOnDropHandle::new(tokio::spawn(monitor.run())) })
+        Ok(Self {
+            consumer,
+            status,
+            batch: Batch::default(),
+            findings,
+            _monitor: AbortOnDropHandle::new(tokio::spawn(monitor.run())),
+        })
     }
 }
 
@@ -70,24 +79,62 @@ impl Subscriber {
 impl Source for Subscriber {
     async fn next(&mut self) -> Result<Event, Error> {
         loop {
-            let error = tokio::select! {
+            if let Some(body) = self.batch.pop() {
+                return Ok(Event::Message(body));
+            }
+            if let Some(error) = self.batch.error.take() {
+                check_error(&error, &self.status)?;
+            }
+            tokio::select! {
                 biased;
-                Some(finding) = self.findings.recv() => match self.status.failure().map_or(finding, Err)? {
-                    Some(event) => return Ok(event),
-                    None => continue,
-                },
-                received = self.consumer.client().recv() => match received {
-                    Ok(record) => return Ok(Event::Message(Bytes::copy_from_slice(record.payload().unwrap_or_default()))),
-                    Err(error) => error,
-                },
-            };
-            check_error(&error, &self.status)?;
+                Some(finding) = self.findings.recv() => {
+                    if let Some(event) = self.status.failure().map_or(finding, Err)? {
+                        return Ok(event);
+                    }
+                }
+                () = self.batch.fill(self.consumer.client()) => {}
+            }
         }
     }
 
     /// The brokers hold nothing but the connections.
     async fn close(self: Box<Self>) -> Result<(), Error> {
         Ok(())
+    }
+}
+
+/// Records that were ready together. They share one allocation and one registration with the consumer.
+#[derive(Default)]
+struct Batch {
+    bodies: Bytes,
+    lengths: VecDeque<usize>,
+    /// The error that followed the records.
+    error: Option<KafkaError>,
+}
+
+impl Batch {
+    const MAX_RECORDS: usize = 64;
+    /// A message that the handler keeps also keeps its batch, so a batch ends once it has this size.
+    const FULL_BYTES: usize = 4096;
+
+    /// Waits only for the first record, so cancelling loses nothing.
+    async fn fill(&mut self, consumer: &StreamConsumer<Status>) {
+        let (mut records, mut bodies) = (consumer.stream(), Vec::new());
+        let mut next = records.next().await;
+        while let Some(Ok(record)) = next.take_if(|next| next.is_ok()) {
+            let body = record.payload().unwrap_or_default();
+            bodies.extend_from_slice(body);
+            self.lengths.push_back(body.len());
+            if self.lengths.len() < Self::MAX_RECORDS && bodies.len() < Self::FULL_BYTES {
+                next = records.next().now_or_never().flatten();
+            }
+        }
+        self.bodies = bodies.into();
+        self.error = next.and_then(Result::err);
+    }
+
+    fn pop(&mut self) -> Option<Bytes> {
+        self.lengths.pop_front().map(|length| self.bodies.split_to(length))
     }
 }
 

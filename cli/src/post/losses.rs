@@ -63,7 +63,8 @@ struct Record {
     losses: u32,
     /// The losses that used no attempt although the application stayed up.
     excused: u32,
-    went_down: bool,
+    /// Whether the application went down in the latest loss, and the message was a suspect by then.
+    has_crashed: bool,
 }
 
 impl Losses {
@@ -80,14 +81,15 @@ impl Losses {
         match self.records.iter().find(|record| record.message == message) {
             None => Standing::Clear,
             Some(record) if record.losses < self.capped(SUSPECT_AFTER) => Standing::Interrupted,
-            Some(record) if record.went_down && self.crashes.iter().any(is_rival) => Standing::Isolated,
+            Some(record) if record.has_crashed && self.crashes.iter().any(is_rival) => Standing::Isolated,
             Some(_) => Standing::Suspect,
         }
     }
 
     pub(super) fn on_loss(&mut self, Loss { message, attempt, went_down }: Loss, now: Instant) -> Consequence {
         let Record { losses, excused, .. } = self.take(message).unwrap_or_default();
-        if went_down && losses >= self.capped(SUSPECT_AFTER) {
+        let has_crashed = went_down && losses >= self.capped(SUSPECT_AFTER);
+        if has_crashed {
             self.crashes.retain(|(other, _)| *other != message);
             self.crashes.insert(0, (message, now));
             self.crashes.truncate(2);
@@ -106,7 +108,7 @@ impl Losses {
             self.records.pop_front();
         }
         let excused = excused + u32::from(is_free && !went_down);
-        self.records.push_back(Record { message, losses: losses.saturating_add(1), excused, went_down });
+        self.records.push_back(Record { message, losses: losses.saturating_add(1), excused, has_crashed });
         if is_free { Consequence::Repeat } else { Consequence::UseAttempt }
     }
 

@@ -43,7 +43,7 @@ fn only_fatal_messages_die_and_a_single_one_never_stops_the_others() {
 #[test]
 fn isolation_ends_when_no_other_message_has_caused_a_crash_for_a_while() {
     let (mut losses, now) = (Losses::new(5), Instant::now());
-    for message in [1, 2, 1, 2, 1] {
+    for message in [1, 2, 1, 2, 1, 2] {
         losses.on_loss(Loss { message, attempt: 1, went_down: true }, now);
     }
     assert_eq!([now, now + RIVALRY].map(|now| losses.standing(2, now)), [Standing::Isolated, Standing::Suspect]);

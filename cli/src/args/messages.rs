@@ -124,7 +124,7 @@ pub(crate) enum From {
     ("Print messages until you press Ctrl-C", "flota consume orders --group billing"),
     ("Print the backlog as JSON, then exit", "flota consume orders --group audit --json --idle 2s"),
     ("Run a script for each message, eight at a time", "flota consume orders -g billing --exec ./bill.sh --concurrency 8"),
-    ("Post each message to an application", "flota consume orders -g billing --post http://127.0.0.1:3000/jobs --content-type auto"),
+    ("Post each message to an application", "flota consume jobs -g app --post http://127.0.0.1:3000/ --content-type auto"),
     ("Call an API at most ten times a second in all workers", "flota consume orders -g billing --exec ./bill.sh --limit api --limit-rate 10"),
     ("Handle nine urgent messages for each bulk one", "flota consume urgent -g mail --exec ./mail.sh --weight 9 --also bulk=1"),
     ("Postpone a message whose script exits with 75", "flota consume orders -g billing --exec ./bill.sh --snooze-exit 75"),

@@ -171,6 +171,19 @@ impl AsyncWrite for Connection {
         self.stream(cx)?.poll_write(cx, bytes)
     }
 
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.stream(cx)?.poll_write_vectored(cx, parts)
+    }
+
+    /// Otherwise hyper copies each response into a buffer that no budget counts, and keeps that for the connection's life.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.stream(cx)?.poll_flush(cx)
     }

@@ -61,11 +61,11 @@ pub(crate) fn on_handler_ended(timed_out: bool, timeout: Duration) {
     PROBES.get().into_iter().for_each(|probes| probes.on_handler_ended(timed_out, timeout));
 }
 
-/// Records why the application of `--post` cannot be reached, or that it can.
+/// Records why `--post` or the gateway cannot work, as `code: cause`, or that it can.
 #[cfg(feature = "http")]
-pub(crate) fn on_application(problem: Option<String>) {
+pub(crate) fn on_obstacle(problem: Option<String>) {
     if let Some(probes) = PROBES.get() {
-        probes.on_application(problem);
+        probes.on_obstacle(problem);
     }
 }
 

@@ -30,8 +30,8 @@ struct State {
     clients: Vec<Client>,
     is_shutting_down: bool,
     timeouts: Option<Timeouts>,
-    /// Why the application of `--post` cannot be reached.
-    application_problem: Option<String>,
+    /// Why `--post` or the gateway cannot work, as `code: cause`.
+    obstacle: Option<String>,
 }
 
 /// The commands that timed out since the last one that ended by itself.
@@ -64,8 +64,8 @@ impl Probes {
     }
 
     #[cfg(feature = "http")]
-    pub(crate) fn on_application(&self, problem: Option<String>) {
-        self.state().application_problem = problem;
+    pub(crate) fn on_obstacle(&self, problem: Option<String>) {
+        self.state().obstacle = problem;
     }
 
     pub(crate) async fn report(&self) -> Report {
@@ -78,8 +78,8 @@ impl Probes {
         if state.clients.is_empty() {
             report.add(HealthStatus::NotReady, ["starting: the command has not started to connect".into()]);
         }
-        if let Some(problem) = &state.application_problem {
-            report.add(HealthStatus::NotReady, [format!("application_down: {problem}")]);
+        if let Some(problem) = &state.obstacle {
+            report.add(HealthStatus::NotReady, [problem.clone()]);
         }
         report.add_timeouts(state.timeouts);
         for client in &state.clients {

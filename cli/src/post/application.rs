@@ -93,7 +93,7 @@ impl Application {
             in_flight: AtomicUsize::new(0),
             timeouts: Mutex::default(),
         });
-        monitoring::on_application(Some("the application has not been reached yet".into()));
+        monitoring::on_obstacle(Some("application_down: the application has not been reached yet".into()));
         drop(tokio::spawn(Arc::clone(&application).watch()));
         Ok(application)
     }
@@ -192,7 +192,7 @@ impl Application {
                 _ => {}
             }
             self.was_reached.fetch_or(problem.is_none(), Ordering::Relaxed);
-            monitoring::on_application(problem);
+            monitoring::on_obstacle(problem.map(|problem| format!("application_down: {problem}")));
             before != state
         });
     }

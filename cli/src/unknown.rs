@@ -85,7 +85,7 @@ fn admin(fleet: &Fleet) -> Admin {
 }
 
 /// The names of the topic's groups, or `None` if no broker has data, groups or settings for the topic.
-async fn groups_of(admin: &Admin, topic: &str) -> Result<Option<Vec<String>>, Error> {
+pub(crate) async fn groups_of(admin: &Admin, topic: &str) -> Result<Option<Vec<String>>, Error> {
     let found = admin.topic_snapshots(Some(topic)).await?.pop();
     if let Some(found) = found.filter(|found| !found.shards.is_empty() || !found.groups.is_empty()) {
         return Ok(Some(found.groups.into_iter().map(|group| group.name).collect()));

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use flota_core::op::OpError;
-use flota_tokio::{Cancellation, Error, JobStatus, TrackedState};
+use flota_tokio::{Cancellation, Error, JobStatus, MessageId, TrackedState};
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -17,7 +17,7 @@ use crate::partial::PartialAdmin;
 use crate::unknown;
 
 /// The pause between two attempts of `job wait` to reach a broker or to find the topic's group.
-const POLL: Duration = Duration::from_millis(200);
+pub(super) const POLL: Duration = Duration::from_millis(200);
 /// The time that `job wait` has for discovery and its first lookup, even if `--timeout` is shorter.
 const FIRST_LOOKUP: [Duration; 2] = [Duration::from_secs(2), Duration::from_millis(500)];
 
@@ -163,7 +163,7 @@ fn print(admin: &mut PartialAdmin, job: &JobIdArgs, found: &[JobStatus]) -> Resu
     } else if found.is_empty() {
         output::line(&format!("job {} is unknown: topic {} has no group", job.id, job.topic))?;
     } else if job.json {
-        found.iter().try_for_each(|status| admin.json(&Line::new(job, status)))?;
+        found.iter().try_for_each(|status| admin.json(&Line::new(job.id, status)))?;
     } else {
         let mut table = Table::new(&["GROUP", "STATE", "ATTEMPT", "PROGRESS", "RESULT OR ERROR"]);
         found.iter().for_each(|status| table.row(row(status)));
@@ -190,7 +190,7 @@ fn failed(action: &str, job: &JobIdArgs, why: &Error) -> Failure {
 
 /// A job's status in one group, as `--json` writes it.
 #[derive(Serialize)]
-struct Line<'a> {
+pub(super) struct Line<'a> {
     id: String,
     #[serde(skip_serializing_if = "str::is_empty")]
     group: &'a str,
@@ -206,9 +206,9 @@ struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    fn new(job: &JobIdArgs, status: &'a JobStatus) -> Self {
+    pub(super) fn new(id: MessageId, status: &'a JobStatus) -> Self {
         Self {
-            id: job.id.to_string(),
+            id: id.to_string(),
             group: &status.group,
             state: status.state.to_string(),
             attempt: status.attempt,

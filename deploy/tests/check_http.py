@@ -24,6 +24,10 @@ content_type_conformance.enabled = true
 response_schema_conformance.enabled = true
 response_headers_conformance.enabled = true
 unsupported_method.enabled = true
+
+[parameters]
+# A generated job never ends.
+"query.wait" = "10ms"
 """
 
 
@@ -50,9 +54,10 @@ class WorkerTest(support.TestCase):
         fleet = ",".join(f"127.0.0.1:{broker}" for broker in brokers)
         env = {"FLOTA_BROKERS": fleet, "PORT": port, "GATEWAY_URL": f"http://127.0.0.1:{gateway}"}
         consume = FLOTA, "consume", "--group=g", "--json"
+        tuning = "--concurrency=8", "--claim-after=2s"
         commands = [
             worker,
-            (*consume, "orders", f"--post=http://127.0.0.1:{port}/", "--concurrency=8", "--claim-after=2s"),
+            (*consume, "orders", f"--post=http://127.0.0.1:{port}/", "--content-type=auto", *tuning),
             (FLOTA, "gateway", f"--listen=127.0.0.1:{gateway}"),
             *(self.durable_broker(broker) for broker in brokers),
         ]

@@ -19,6 +19,9 @@ use crate::input::body_limit;
 /// /batch to a path to post a JSON array of messages. /openapi.json describes the API, and /healthz and /readyz are
 /// probes.
 ///
+/// For consumers with --track, GET /topics/NAME/jobs/ID shows a job's state and result, ?wait=30s waits for its end, and
+/// POST /topics/NAME/jobs/ID/cancel cancels it. The headers Flota-Key and Flota-Debounce debounce a send.
+///
 /// Status 200 means that a broker has stored the message. 503 means that it was not sent, and 504 that it may have been
 /// stored. A request waits up to --wait for a broker.
 ///

@@ -7,8 +7,16 @@ mod body;
 mod budget;
 mod connection;
 mod destinations;
+mod health;
 mod item;
+mod jobs;
+#[cfg(test)]
+mod oracle;
+mod readiness;
+mod results;
 mod routes;
+mod warnings;
+mod write_check;
 
 use std::sync::Arc;
 
@@ -17,6 +25,7 @@ use futures_util::TryFutureExt;
 use serde_json::json;
 use tokio::sync::watch;
 
+use self::health::Health;
 use self::routes::Routes;
 use crate::args::GatewayArgs;
 use crate::error::{End, Failure, Outcome};
@@ -41,7 +50,9 @@ pub(crate) async fn run(args: &GatewayArgs) -> Outcome {
         // Without the whole fleet, the first messages of a key could go to another broker than the later ones.
         found = fleet.check_accepted().and_then(|()| fleet.wait_for_discovery()) => found?,
     }
-    let routes = Arc::new(Routes::new(&fleet.client, args, token));
+    let (health, checks) = Health::start(fleet.client.clone(), args.replicas).await;
+    let checks = tokio::spawn(checks);
+    let routes = Arc::new(Routes::new(&fleet, args, token, health));
     if args.json {
         output::json(&json!({ "event": "listening", "address": address }))?;
     } else {
@@ -59,6 +70,8 @@ pub(crate) async fn run(args: &GatewayArgs) -> Outcome {
         }
     };
     let open = listener.close();
+    checks.abort();
+    routes.stop();
     stop.send_replace(true);
     let outcome = tokio::select! {
         () = signals.next_deliberate() => Ok(End::Interrupted),

@@ -1,110 +1,195 @@
-//! The JSON form of a batch and of its results.
+//! Parses a batch, and asks for the memory of each message before it builds that.
+//!
+//! Values stay unparsed until their size is known to be safe, because a JSON tree, and even one of serde's errors, can be
+//! many times larger than its text. `fuzz/` includes this file.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::io::Read;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use flota_tokio::Payload;
-use hyper::StatusCode;
-use serde::Deserialize;
-use serde::de::{self, Deserializer as _, SeqAccess};
+use flota_core::text::Decoder;
+use serde::de::{self, Deserializer as _, MapAccess, SeqAccess};
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 
-use super::connection::BUFFER_BYTES;
+use super::budget::{BUFFER_BYTES, Full, Share};
 use super::item::Item;
-use crate::output;
-use crate::server::refusal::Refusal;
 
 const MAX_MESSAGES: usize = 1_000;
+const FIELDS: [&str; 9] =
+    ["body", "content_type", "headers", "key", "unique", "delay", "debounce", "expires", "timeout"];
+/// Enough for the longest name of a field with every character escaped.
+const NAME_BYTES: usize = 100;
+/// The memory that a message needs beside its body and headers, here and in the client.
+const MESSAGE_BYTES: usize = 1_024;
+/// The memory that a header needs beside its name and value.
+const HEADER_BYTES: usize = 200;
 
-/// The values stay unparsed until their size is known to be safe, because a JSON tree can be much larger than its text.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with a body")]
-struct Element<'a> {
-    #[serde(borrow)]
-    body: &'a RawValue,
-    content_type: Option<String>,
-    headers: Option<&'a RawValue>,
-    key: Option<&'a RawValue>,
-    unique: Option<&'a RawValue>,
-    delay: Option<&'a RawValue>,
-    expires: Option<&'a RawValue>,
-    timeout: Option<&'a RawValue>,
+#[derive(Debug)]
+pub(super) enum Problem {
+    Invalid(String),
+    Full(Full),
 }
 
-/// Parses an array of messages. Those without a trace context get `trace`.
-pub(super) fn parse(json: &[u8], trace: &[(String, Bytes)]) -> Result<Vec<Result<Item, Refusal>>, Refusal> {
-    let mut parser = serde_json::Deserializer::from_slice(json);
-    let elements = parser.deserialize_seq(Elements).and_then(|elements| parser.end().map(|()| elements));
-    let elements = elements.map_err(|why| Refusal::bad_request(format!("invalid batch: {why}")))?;
-    Ok(elements.into_iter().map(|element| item(element, trace).map_err(Refusal::bad_request)).collect())
+pub(super) struct Parser<'a> {
+    /// The headers for messages without their own trace context.
+    pub(super) trace: &'a [(String, Bytes)],
+    pub(super) max_headers: usize,
+    pub(super) share: &'a Share,
 }
 
-/// The status and body of the response. The status is that of every message, or 409 if they differ, so that a client that
-/// checks only for success loses nothing.
-pub(super) fn response(results: Vec<Result<Value, Refusal>>) -> (StatusCode, Vec<u8>) {
-    let status_of = |result: &Result<_, Refusal>| result.as_ref().map_or_else(Refusal::status, |_| StatusCode::OK);
-    let first = results.first().map_or(StatusCode::OK, status_of);
-    let status = if results.iter().all(|result| status_of(result) == first) { first } else { StatusCode::CONFLICT };
-    let with_status = |result| {
-        let status = status_of(&result).as_u16();
-        let mut object = result.unwrap_or_else(|refusal| refusal.to_json());
-        object["status"] = status.into();
-        object
-    };
-    let mut body = json!({});
-    body["results"] = results.into_iter().map(with_status).collect();
-    (status, output::to_json(&body).into_bytes())
-}
-
-pub(super) fn reply(reply: &Payload) -> Value {
-    let headers = output::headers(reply.headers().map(|(name, value)| (name, value.as_bytes())));
-    json!({ "body": output::Bytes(reply.body()), "content_type": reply.content_type(), "headers": headers })
-}
-
-fn item(element: &RawValue, trace: &[(String, Bytes)]) -> Result<Item, String> {
-    let Element { body, content_type, headers, key, unique, delay, expires, timeout } =
-        serde_json::from_str(element.get()).map_err(|why| why.to_string())?;
-    let headers = headers.map_or("{}", RawValue::get);
-    if headers.len() > BUFFER_BYTES {
-        return Err(format!("headers: larger than {BUFFER_BYTES} bytes"));
+impl Parser<'_> {
+    /// Returns each element's message, or why it is invalid. The share must count `json`, and then counts the result instead.
+    pub(super) fn parse(&self, json: Bytes) -> Result<Vec<Result<Item, String>>, Problem> {
+        let json = self.to_utf8(json)?;
+        let text = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&json);
+        if !text.trim_ascii_start().starts_with(b"[") {
+            return Err(Problem::Invalid(r#"expected a JSON array of messages, such as [{"body": "a"}]"#.into()));
+        }
+        let elements = elements(text).map_err(|why| why.to_string())?;
+        self.share.grow(elements.len() * MESSAGE_BYTES)?;
+        let items = elements.into_iter().map(|element| match self.item(element) {
+            Err(Problem::Invalid(why)) => Ok(Err(why)),
+            item => item.map(Ok),
+        });
+        items.collect::<Result<_, _>>().inspect(|_| self.share.shrink(json.len()))
     }
-    let named: BTreeMap<String, &RawValue> = serde_json::from_str(headers).map_err(|why| format!("headers: {why}"))?;
-    let mut headers = Vec::from_iter(content_type.map(|value| ("content-type".to_string(), value.into())));
-    if !named.contains_key("traceparent") {
+
+    /// PowerShell saves text as UTF-16.
+    fn to_utf8(&self, json: Bytes) -> Result<Bytes, Problem> {
+        if !matches!(*json, [0 | 0xfe | 0xff, ..]) {
+            return Ok(json);
+        }
+        let longest = json.len() + json.len() / 2;
+        self.share.grow(longest)?;
+        let mut text = Vec::with_capacity(longest);
+        Decoder::new(&*json).read_to_end(&mut text).map_err(|why| why.to_string())?;
+        self.share.shrink(json.len() + longest - text.len());
+        Ok(text.into())
+    }
+
+    fn item(&self, element: &RawValue) -> Result<Item, Problem> {
+        let [body, content_type, headers, options @ ..] = fields(element, FIELDS)?;
+        let body = body.ok_or_else(|| "missing field `body`".to_string())?;
+        let mut item = Item::new(self.bytes("body", body)?, self.headers(content_type, headers)?);
+        for (name, value) in FIELDS[FIELDS.len() - options.len()..].iter().zip(options) {
+            let Some(value) = value else { continue };
+            let value = if value.get().starts_with(|c: char| c.is_ascii_digit()) {
+                self.share.grow(value.get().len()).map(|()| value.get().to_string().into())?
+            } else {
+                self.bytes(name, value)?
+            };
+            item.set(name, value).map_err(|why| format!("{name}: {why}"))?;
+        }
+        Ok(item)
+    }
+
+    fn headers(
+        &self,
+        content_type: Option<&RawValue>,
+        object: Option<&RawValue>,
+    ) -> Result<Vec<(String, Bytes)>, Problem> {
+        let object = object.map_or("{}", RawValue::get);
+        if object.len() > BUFFER_BYTES || !object.starts_with('{') {
+            return Err(format!("headers: expected an object of at most {BUFFER_BYTES} bytes").into());
+        }
+        let named: BTreeMap<String, &RawValue> =
+            serde_json::from_str(object).map_err(|why| format!("headers: {why}"))?;
+        let trace = if named.contains_key("traceparent") { &[] } else { self.trace };
+        let count = named.len() + trace.len() + usize::from(content_type.is_some());
+        if count > self.max_headers {
+            return Err(format!("the message has more than {} headers", self.max_headers).into());
+        }
+        let copied = named.keys().map(String::len).chain(trace.iter().map(|(_, value)| value.len()));
+        self.share.grow(count * HEADER_BYTES + copied.sum::<usize>())?;
+        let mut headers = Vec::with_capacity(count);
+        if let Some(value) = content_type {
+            headers.push(("content-type".into(), self.text("content_type", value)?.into()));
+        }
         headers.extend_from_slice(trace);
+        for (name, value) in named {
+            headers.push((name, self.bytes("headers", value)?));
+        }
+        Ok(headers)
     }
-    for (name, value) in named {
-        headers.push((name, bytes(value).map_err(|why| format!("headers: {why}"))?));
+
+    /// Reads a string or `{"base64": …}`, as `--json` writes bytes.
+    fn bytes(&self, field: &str, value: &RawValue) -> Result<Bytes, Problem> {
+        if value.get().starts_with('"') {
+            return self.text(field, value).map(Bytes::from);
+        }
+        let Ok([Some(base64)]) = fields(value, ["base64"]) else {
+            return Err(format!(r#"{field}: expected a string or {{"base64": "…"}}; pass JSON as a string"#).into());
+        };
+        let text = self.text(field, base64)?;
+        let decoded = self.share.lend(text.len(), || STANDARD.decode(&text))?;
+        Ok(decoded.map_err(|why| format!("{field}: invalid Base64: {why}"))?.into())
     }
-    let mut item = Item::new(bytes(body).map_err(|why| format!("body: {why}"))?, headers);
-    for (name, value) in
-        [("key", key), ("unique", unique), ("delay", delay), ("expires", expires), ("timeout", timeout)]
-    {
-        let Some(value) = value else { continue };
-        let is_number = value.get().starts_with(|c: char| c.is_ascii_digit());
-        let value = if is_number { Ok(value.get().to_string().into()) } else { bytes(value) };
-        value.and_then(|value| item.set(name, value)).map_err(|why| format!("{name}: {why}"))?;
+
+    fn text(&self, field: &str, value: &RawValue) -> Result<String, Problem> {
+        let json = value.get();
+        self.share.grow(json.len())?;
+        // serde_json resolves escapes in a buffer of its own.
+        let text = self.share.lend(if json.contains('\\') { json.len() } else { 0 }, || serde_json::from_str(json))?;
+        Ok(text.map_err(|why| format!("{field}: {why}"))?)
     }
-    Ok(item)
 }
 
-/// The reverse of [`output::Bytes`].
-fn bytes(value: &RawValue) -> Result<Bytes, String> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Binary {
-        base64: String,
+impl From<String> for Problem {
+    fn from(why: String) -> Self {
+        Self::Invalid(why)
     }
-    if value.get().starts_with('"') {
-        return serde_json::from_str::<String>(value.get()).map(Bytes::from).map_err(|why| why.to_string());
+}
+
+impl From<Full> for Problem {
+    fn from(full: Full) -> Self {
+        Self::Full(full)
     }
-    let binary = serde_json::from_str(value.get()).ok().filter(|_| value.get().starts_with('{'));
-    let Binary { base64 } = binary.ok_or(r#"expected a string or {"base64": "…"}; pass JSON as a string"#)?;
-    STANDARD.decode(base64).map(Bytes::from).map_err(|why| format!("invalid Base64: {why}"))
+}
+
+fn elements(array: &[u8]) -> serde_json::Result<Vec<&RawValue>> {
+    let mut parser = serde_json::Deserializer::from_slice(array);
+    parser.deserialize_seq(Elements).and_then(|elements| parser.end().map(|()| elements))
+}
+
+/// The values of an object that has only these fields. `null` counts as missing.
+fn fields<'a, const N: usize>(
+    object: &'a RawValue,
+    names: [&'static str; N],
+) -> Result<[Option<&'a RawValue>; N], String> {
+    if !object.get().starts_with('{') {
+        return Err("expected an object with a body".into());
+    }
+    serde_json::Deserializer::from_str(object.get()).deserialize_map(Fields(names)).map_err(|why| why.to_string())
+}
+
+struct Fields<const N: usize>([&'static str; N]);
+
+impl<'a, const N: usize> de::Visitor<'a> for Fields<N> {
+    type Value = [Option<&'a RawValue>; N];
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, mut object: A) -> Result<Self::Value, A::Error> {
+        let mut values = [None; N];
+        while let Some(key) = object.next_key::<&RawValue>()?.map(RawValue::get) {
+            let name = (key.len() <= NAME_BYTES).then(|| serde_json::from_str::<String>(key).ok()).flatten();
+            let Some(at) = self.0.iter().position(|known| name.as_deref() == Some(known)) else {
+                return Err(de::Error::custom(format!(
+                    "unknown field {key:.40}, expected one of {}",
+                    self.0.join(", ")
+                )));
+            };
+            if values[at].replace(object.next_value()?).is_some() {
+                return Err(de::Error::duplicate_field(self.0[at]));
+            }
+        }
+        Ok(values.map(Option::flatten))
+    }
 }
 
 /// Collects the elements of an array, and stops as soon as there are too many.

@@ -11,11 +11,10 @@ use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::budget::BUFFER_BYTES;
 use super::routes::Routes;
 use crate::server::Connection;
 
-/// The size of the read buffer, which is also the limit on the head of a request.
-pub(super) const BUFFER_BYTES: usize = 64 << 10;
 /// A message's 100 headers, and the others.
 const MAX_HEADERS: usize = 200;
 /// A connection is closed after a whole period without a request in progress. Its client is then idle, or is slow to send a
@@ -29,7 +28,9 @@ pub(super) async fn serve(stream: Connection, routes: Arc<Routes>, mut stop: wat
     let activity = stream.activity();
     let service = service_fn(|request| async { Ok::<_, Infallible>(routes.answer(request, &activity).await) });
     let mut builder = http1::Builder::new();
-    builder.max_buf_size(BUFFER_BYTES).max_headers(MAX_HEADERS);
+    // `nc -N` and `socat` close their sending side after the request. A request whose client has left therefore runs to
+    // its end, and keeps its share of the budget for as long as the client library holds its messages.
+    builder.half_close(true).max_buf_size(BUFFER_BYTES).max_headers(MAX_HEADERS);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let mut period = PERIOD;
     loop {

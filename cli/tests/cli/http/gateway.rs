@@ -1,5 +1,11 @@
 //! `flota gateway`.
 
+mod forms;
+mod jobs;
+#[cfg(target_os = "linux")]
+mod memory;
+mod readiness;
+
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
@@ -93,6 +99,11 @@ fn options_apply_and_bad_input_stores_nothing() {
         ("/topics/t", "Flota-Dealy: 1s"),
         ("/topics/t", "Flota-Key: a\r\nFlota-Key: b"),
         ("/topics/t", "Flota-Header-: x"),
+        ("/topics/t", "Flota-Debounce: 1s"),
+        ("/topics/t", "Flota-Key: a\r\nFlota-Debounce: 0"),
+        ("/topics/t", "Flota-Key: a\r\nFlota-Debounce: 1s\r\nFlota-Delay: 1s"),
+        ("/channels/c", "Flota-Key: a\r\nFlota-Debounce: 1s"),
+        ("/services/s", "Flota-Debounce: 1s"),
         ("/channels/c", "Flota-Delay: 1s"),
         ("/services/s", "Flota-Key: a"),
         ("/services/s", "Flota-Timeout: 1h"),
@@ -227,7 +238,7 @@ fn a_stop_finishes_accepted_requests_and_does_not_wait_for_idle_clients() {
 }
 
 #[test]
-fn a_stalled_broker_causes_backpressure_and_departed_clients_free_their_share() {
+fn a_stalled_broker_causes_backpressure_until_it_resumes() {
     require_redis!();
     let redis = Redis::start();
     let gateway = Gateway::start(&redis.address(), &["--wait=10m"]);
@@ -240,8 +251,8 @@ fn a_stalled_broker_causes_backpressure_and_departed_clients_free_their_share() 
     eventually(probe, |refusal| refusal == "503 overloaded");
     assert_eq!(get(&gateway.address, "/healthz").status(), 200);
     drop(waiting);
-    eventually(probe, |refusal| refusal == "400 bad_request");
     redis.text(&["CLIENT", "UNPAUSE"]);
+    eventually(probe, |refusal| refusal == "400 bad_request");
     assert_eq!(gateway.post("/topics/t", &[], b"x").status(), 200);
 }
 
@@ -261,7 +272,9 @@ fn the_guards_refuse_other_hosts_origins_and_tokens() {
         (&[token, "Host: other.test"], "403 host"),
         (&[token, "Origin: http://other.test"], "403 origin"),
     ] {
-        assert_eq!(gateway.post("/topics/t", headers, b"x").refusal(), refusal);
+        for line in ["POST /topics/t", "GET /topics/t/jobs/1", "POST /topics/t/jobs/1/cancel"] {
+            assert_eq!(response(&begin(&gateway.address, line, headers, b"x")).refusal(), refusal);
+        }
     }
     assert_eq!(gateway.post("/topics/t", &[token, "Host: flota.test"], b"x").status(), 200);
     assert_eq!(stored(&redis), 1);

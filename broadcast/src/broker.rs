@@ -196,7 +196,8 @@ impl Channel {
     /// - Kafka: a subscriber reads committed records from the end of every partition, and buffers about 2 MiB. It has
     ///   its own client, with a thread per broker, and never joins a group or commits an offset. Losing all brokers is a
     ///   gap, and so is a partition without a reachable leader for the [timeout](Options::timeout). So are new
-    ///   partitions, for which it checks every 5 s.
+    ///   partitions and a replaced topic, for which it checks every 5 s. If a quota holds a subscriber up for the
+    ///   timeout, [`connected`](crate::Stats::connected) is `false`; 30 s more are a gap.
     ///
     /// # Errors
     ///

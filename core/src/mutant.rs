@@ -22,7 +22,7 @@ macro_rules! mutants {
         }
 
         impl Mutant {
-            /// The mutants of the job controls and of bootstrapping. No plan uses these, so the tests of `flota_sim::apps` catch them.
+            /// The mutants of the job controls and of other parts that no plan uses. The tests of `flota_sim::apps` catch them.
             pub const CONTROLS: &'static [Self] = &[$(Self::$control,)*];
 
             /// All other mutants, grouped by the part of Flota that they affect.
@@ -269,6 +269,7 @@ mutants! {
     OnlySeedsPolled, "only-seeds-polled", "a client follows the roster only at its bootstrap addresses";
     MissingReplicaIgnored, "missing-replica-ignored", "a new client uses a listed primary at once although it lacks a replica";
     ExpiredNotVisited, "expired-not-visited", "a client never returns to a listed broker that has expired";
+    PayloadPagesDropped, "payload-pages-dropped", "a read with separate payloads delivers only its first page";
 }
 
 /// A mutant's change to a Lua script: one text substitution.
@@ -318,7 +319,7 @@ impl Mutant {
             }
             Self::TrimAll => {
                 let (from, to) = (
-                    "gone = redis.call('XTRIM', KEYS[1], 'MINID', '~', low, 'LIMIT', L)",
+                    "gone = xtrim(KEYS[1], 'MINID', '~', low, 'LIMIT', L)",
                     "gone = redis.call('XTRIM', KEYS[1], 'MAXLEN', 0)",
                 );
                 return Some(Patch { script: Script::Trim, from, to });

@@ -152,6 +152,7 @@ impl Script {
             ),
             Self::Claim => concat!(
                 include_str!("scripts/lib/fold.lua"),
+                include_str!("scripts/lib/payload.lua"),
                 include_str!("scripts/lib/foreign.lua"),
                 include_str!("scripts/lib/clock.lua"),
                 include_str!("scripts/lib/dead_letter.lua"),
@@ -163,6 +164,7 @@ impl Script {
             ),
             Self::Dead => concat!(
                 include_str!("scripts/lib/fold.lua"),
+                include_str!("scripts/lib/payload.lua"),
                 include_str!("scripts/lib/foreign.lua"),
                 include_str!("scripts/lib/clock.lua"),
                 include_str!("scripts/lib/dead_letter.lua"),
@@ -206,6 +208,7 @@ impl Script {
                 include_str!("scripts/lib/namespace.lua"),
                 include_str!("scripts/lib/memory.lua"),
                 include_str!("scripts/lib/score.lua"),
+                include_str!("scripts/lib/payload.lua"),
                 include_str!("scripts/lib/foreign.lua"),
                 include_str!("scripts/retry.lua")
             ),
@@ -220,12 +223,18 @@ impl Script {
             Self::Skip => concat!(include_str!("scripts/lib/clock.lua"), include_str!("scripts/skip.lua")),
             Self::Start => concat!(include_str!("scripts/lib/clock.lua"), include_str!("scripts/start.lua")),
             Self::Tail => include_str!("scripts/tail.lua"),
-            Self::Take => concat!(include_str!("scripts/lib/foreign.lua"), include_str!("scripts/take.lua")),
+            Self::Take => concat!(
+                include_str!("scripts/lib/payload.lua"),
+                include_str!("scripts/lib/foreign.lua"),
+                include_str!("scripts/take.lua")
+            ),
             Self::Tick => include_str!("scripts/tick.lua"),
             Self::Trim => concat!(
                 include_str!("scripts/lib/namespace.lua"),
                 include_str!("scripts/lib/memory.lua"),
                 include_str!("scripts/lib/clock.lua"),
+                include_str!("scripts/lib/payload.lua"),
+                include_str!("scripts/lib/payload_trim.lua"),
                 include_str!("scripts/trim.lua")
             ),
             Self::Waits => include_str!("scripts/waits.lua"),
@@ -242,8 +251,8 @@ impl Script {
             Self::CallRecover => "b6fa0f9ca844287ae2c38983ead849e73c1abeb9",
             Self::CallTake => "3dd098331d2a09c7f68f972d6e85f32aad01d75f",
             Self::Cancel => "477a52a22cd9eb6276a2685a42861e574074eb8a",
-            Self::Claim => "e67ad6f2ca73d2897ff3f255168107727ffdbdb0",
-            Self::Dead => "b269d1b6e117a545c5ffcaa8e03329d503b6d1c5",
+            Self::Claim => "d51f0cd959dd7d15c52208791ccfde981784b1a7",
+            Self::Dead => "0a16627dea851e822332eec4bcc83255c0da7836",
             Self::Due => "fbeacfaeb38492a3c233b329b74928fcfa53fd7b",
             Self::Ensure => "8d113ec776a767d281b3a8d2304610b9eb81e48d",
             Self::Leave => "28631aea096b9dee109b60c16113a122bab2d287",
@@ -261,14 +270,14 @@ impl Script {
             Self::Release => "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
             Self::Replay => "b489d9c84134c54e7d5a1f54dfc31aa96de23fb5",
-            Self::Retry => "fb131d930c7af5cecd08b694c9a26ddd0e573d13",
+            Self::Retry => "e12ef9c27fe9def759f6bae909bfe22ac56e93e9",
             Self::Schedule => "881e18f35bd4e748319c54f822f56891bfac3162",
             Self::Skip => "80de084a1698a9741e09af094dfe2814a8af8174",
             Self::Start => "acfff414f7cb8c9b7973b90abe7c436d22683fc4",
             Self::Tail => "5676994c293ad0058782b202f44a10b567a08828",
-            Self::Take => "741d3929ba069fd08e474ff9dba16814e9974f56",
+            Self::Take => "e2f04105cbee56f2974f397d87a5e39443492ef2",
             Self::Tick => "5efbde9c3f44355041ebe09b1b391a2e1ae596fb",
-            Self::Trim => "675bbeb948a40e9d01e772d605a988acb6408c02",
+            Self::Trim => "5f4155e0d2c98eb165292f9e731365cfdb15c192",
             Self::Waits => "7eb5a3710af8d4fc31f5419e35e5f0d83a909666",
         }
     }

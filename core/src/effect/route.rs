@@ -116,6 +116,8 @@ pub(crate) enum TopicTag {
     PartitionCount,
     /// `XREADGROUP`.
     Read,
+    /// Reads entries of that reply again, with their separate payloads.
+    Payloads,
     /// Puts entries back into the tenant queues. If it `visits` the partitions, it also sorts and takes entries.
     Take { visits: bool },
     /// Deletes the handled entries of this stream that lie behind waiting ones.

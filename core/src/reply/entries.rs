@@ -202,6 +202,12 @@ impl Entries {
         self.adopted.is_some_and(|stream| stream == self.entries[entry].stream)
     }
 
+    /// Whether a name or a value of one entry, or of any, is empty. This is much quicker than finding a field.
+    pub(super) fn has_empty_text(&self, entry: Option<usize>) -> bool {
+        let texts = entry.map_or(&self.texts[..], |entry| &self.texts[self.entries[entry].texts()]);
+        texts.iter().any(|text| text.start == text.end)
+    }
+
     pub(super) fn cache(&self) -> &Cache {
         &self.cache
     }

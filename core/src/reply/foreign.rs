@@ -3,6 +3,7 @@
 //! Foreign forms are decoded on first access and cached in the batch, so an ordinary entry costs nothing here.
 
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write;
@@ -13,7 +14,7 @@ use once_cell::race::OnceBox;
 
 use super::{Entries, StreamId};
 use crate::announce::Escaped;
-use crate::json::members;
+use crate::json::{Json, members};
 
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,8 @@ const BODY: &[u8] = b"payload";
 const HEADER: &[u8] = b"h:";
 /// The Java layout keeps all headers in this field, as one JSON object.
 const JSON_HEADERS: &[u8] = b"headers";
+/// The member of [`JSON_HEADERS`] that names the key of a separate payload. See `scripts/lib/payload.lua`.
+const PAYLOAD_KEY: &str = "x-payload-hash-ref";
 /// See `scripts/lib/fold.lua`.
 const FOLDED: &[u8] = b"folded-fields";
 /// See `scripts/lib/foreign.lua`.
@@ -65,14 +68,43 @@ impl Entries {
 
     /// The field `payload`, or else all fields as a JSON object.
     pub(crate) fn body(&self, entry: usize, writer: Writer) -> &[u8] {
-        self.payload(entry).unwrap_or_else(|| self.foreign_body(entry, writer))
+        let payload = self.payload(entry).filter(|payload| self.extra_encodings(entry, payload) == 0);
+        payload.unwrap_or_else(|| self.foreign_body(entry, writer))
     }
 
     /// [`body`](Self::body) as a buffer that can be kept.
     #[cfg(any(test, feature = "std"))]
     pub(crate) fn body_bytes(&self, entry: usize, writer: Writer) -> Bytes {
         let payload = self.field_slice(entry, BODY).filter(|_| !self.is_adopted(entry));
+        let payload = payload.filter(|payload| self.extra_encodings(entry, payload) == 0);
         payload.unwrap_or_else(|| self.foreign_body(entry, writer).clone())
+    }
+
+    /// Why [`body`](Self::body) is not what the sender meant, so that no handler may get it.
+    pub(crate) fn body_fault(&self, entry: usize) -> Option<String> {
+        let key = self.has_empty_text(Some(entry)).then(|| self.payload_key(entry))??;
+        Some(format!("its payload {key:?} is missing, invalid or outside the keys of the topic"))
+    }
+
+    /// Whether the payload of any entry is stored under a separate key.
+    pub(crate) fn has_payload_keys(&self) -> bool {
+        self.has_empty_text(None) && (0..self.len()).any(|entry| self.payload_key(entry).is_some())
+    }
+
+    #[cold]
+    fn payload_key(&self, entry: usize) -> Option<&str> {
+        self.payload(entry).filter(|payload| payload.is_empty())?;
+        self.json_headers(entry).iter().find(|(name, _)| name == PAYLOAD_KEY).map(|(_, key)| key.as_str())
+    }
+
+    /// How often the Java library may have encoded a payload as a JSON string: it does so once more for each retry.
+    fn extra_encodings(&self, entry: usize, payload: &[u8]) -> u8 {
+        let retries = || {
+            // The library adds this header at the first retry.
+            self.json_headers(entry).iter().find(|(name, _)| name == "x-original-message-id")?;
+            core::str::from_utf8(self.field(entry, b"retryCount")?).ok()?.parse().ok()
+        };
+        if payload.starts_with(b"\"") { retries().unwrap_or(0) } else { 0 }
     }
 
     /// The `h:NAME` fields, then the members of the JSON field `headers`. Names that are not UTF-8 are omitted.
@@ -109,6 +141,9 @@ impl Entries {
     #[cold]
     fn foreign_body(&self, entry: usize, writer: Writer) -> &Bytes {
         self.decoded(entry).body.get_or_init(|| {
+            if let Some(payload) = self.payload(entry) {
+                return Box::new(unquote(payload, self.extra_encodings(entry, payload)));
+            }
             // An element of a list has the id that no stream entry can have.
             let has_fields = self.id(entry) != StreamId::MIN && !self.is_deleted(entry);
             Box::new(if has_fields { to_json(&self.sent_fields(entry, writer)).into() } else { Bytes::new() })
@@ -123,6 +158,16 @@ impl Entries {
     fn decoded(&self, entry: usize) -> &Decoded {
         &self.cache().0.get_or_init(|| Box::new((0..self.len()).map(|_| Decoded::default()).collect()))[entry]
     }
+}
+
+/// Decodes a JSON string up to `times` times.
+fn unquote(payload: &[u8], times: u8) -> Bytes {
+    let decode = |body: &Bytes| {
+        let mut json = Json::new(core::str::from_utf8(body).ok()?);
+        json.text().filter(|_| json.end()).map(Bytes::from)
+    };
+    let forms = core::iter::successors(Some(Bytes::copy_from_slice(payload)), decode);
+    forms.take(usize::from(times) + 1).last().unwrap_or_default()
 }
 
 fn header_name(field: &[u8]) -> Option<&str> {

@@ -45,8 +45,8 @@ for i, p in ipairs(list) do
   end
   if not hand[id] and math.max(p[3], 0) >= tonumber(ARGV[6]) and (from ~= '@none' or p[2] == '') then
     local e = redis.call('XRANGE', KEYS[1], id, id)[1]
-    for k = 1, e and #e[2] or 0 do bytes = bytes + #e[2][k] + 32 end
     local f = escape_foreign(KEYS[1], e and e[2]) or {}
+    for k = 1, e and #e[2] or 0 do bytes = bytes + #e[2][k] + 32 end
     local before = 0 -- deliveries of the message before this entry was made
     for k = 1, #f, 2 do if f[k] == 'attempt' then before = (tonumber(f[k + 1]) or 1) - 1 end end
     local had = p[2] == me and n - 1 or n -- one's own that is not in hand did not arrive the last time

@@ -1,5 +1,5 @@
 -- Deletes the handled entries that trimming cannot reach, because an older entry waits in a tenant queue.
--- Needs lib/namespace.lua, lib/memory.lua and lib/padded.lua.
+-- Needs lib/namespace.lua, lib/memory.lua, lib/padded.lua and lib/payload_trim.lua.
 -- KEYS: the ids that were taken while other tenants waited, scored by their time in ms; their stream; for a partition,
 -- the group registry and the meta key.
 -- ARGV: the least time to keep a handled entry, in ms.
@@ -46,6 +46,6 @@ repeat
   end
   passed = passed + #ids
 until #ids < PAGE or #finished >= PAGE / 2 or passed >= 10 * PAGE
-if #handled > 0 then redis.call('XDEL', stream, unpack(handled)) end
+if #handled > 0 then xdel(stream, handled) end
 if #finished > 0 then redis.call('ZREM', taken, unpack(finished)) end
 return #finished >= PAGE / 2 and 1 or 0

@@ -1,5 +1,6 @@
 -- Puts entries back into their tenant queues, sorts new ones, and takes entries from the tenants whose turn it is.
--- Needs lib/namespace.lua, lib/memory.lua, lib/fold.lua, lib/tenant_queues.lua and lib/tenant_sort.lua.
+-- Needs lib/namespace.lua, lib/memory.lua, lib/fold.lua, lib/payload.lua, lib/tenant_queues.lua and
+-- lib/tenant_sort.lua.
 -- KEYS: the start of the names of the group's tenant keys, partition 0.
 -- ARGV: topic, group, consumer, its rule; its limits per tenant as any text, with which it counts deliveries itself;
 -- the number of streams or 0 in an exclusive group; the most entries to take in all, and from one tenant; the streams
@@ -65,6 +66,7 @@ local function claim(q, stream, id, passes_others)
   if deliveries and not passes_order(q, stream, id) then return false end
   local count = deliveries and string.format('%d', has_limits and deliveries or deliveries + 1)
   local entry = count and redis.call('XCLAIM', key, GROUP, me, '0', id, 'RETRYCOUNT', count)[1]
+  if entry then inline_payload(key, entry[2]) end
   spend(room, { entry or { id, {} } })
   if entry then
     if batches[#batches - 1] ~= stream then batches[#batches + 1], batches[#batches + 2] = stream, {} end

@@ -60,17 +60,17 @@ if done and keep and len > 0 then
     oldest = last and id_after(last) or oldest
     if key(oldest) < key(keep) then low = oldest end
   end
-  gone = redis.call('XTRIM', KEYS[1], 'MINID', '~', low, 'LIMIT', L)
+  gone = xtrim(KEYS[1], 'MINID', '~', low, 'LIMIT', L)
 end
 if capped and gone * 2 < L then                       -- caps come after everything that is done with
   local next = keep and redis.call('XRANGE', KEYS[1], keep, '+', 'COUNT', 1)[1]
   next = next and key(next[1])                        -- the oldest that somebody has not done with
   local late = old and next and next < key(floor)
-  if late and not done then gone = gone + redis.call('XTRIM', KEYS[1], 'MINID', '~', keep, 'LIMIT', L) end
+  if late and not done then gone = gone + xtrim(KEYS[1], 'MINID', '~', keep, 'LIMIT', L) end
   local spare = 0                                     -- done with, and there because the server trims whole nodes
   if next and (done or late) then spare = #redis.call('XRANGE', KEYS[1], '-', '(' .. keep, 'COUNT', 1000) end
   local function cut(...)
-    local n = redis.call('XTRIM', KEYS[1], ...)
+    local n = xtrim(KEYS[1], ...)
     gone = gone + n
     local f = first()
     if next and n > 0 and (not f or f > next) then lost = lost + n - math.min(n, spare) end

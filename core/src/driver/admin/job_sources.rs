@@ -16,7 +16,11 @@ use crate::name::is_name;
 use crate::reply::{EntriesBuilder, ErrorClass, Reply, StreamId, View, Writer};
 use crate::topic::stored;
 
-const SCRIPT: &str = concat!(include_str!("../../scripts/lib/padded.lua"), include_str!("scripts/jobs_page.lua"));
+const SCRIPT: &str = concat!(
+    include_str!("../../scripts/lib/padded.lua"),
+    include_str!("../../scripts/lib/payload.lua"),
+    include_str!("scripts/jobs_page.lua")
+);
 /// The most bytes of a body or a key.
 const VALUE_BYTES: usize = 4 << 10;
 

@@ -10,6 +10,7 @@ use crate::driver::client::Error;
 use crate::key::Key;
 use crate::reply::{Entries, EntriesBuilder, ErrorClass, Reply, StreamId, View};
 
+const PAGE_SCRIPT: &str = concat!(include_str!("../../scripts/lib/payload.lua"), include_str!("scripts/page.lua"));
 /// The most entries counted on each side of a group's position.
 const COUNTED: u32 = 2_000;
 /// Entries per read for an ACL user that may not run scripts. Bodies of the default maximum size still fit one reply.
@@ -72,7 +73,7 @@ impl Broker {
         let mut args = alloc::vec![word(count), word(PAGE_BYTES), word(until)];
         args.extend(streams.iter().map(|(_, after)| word(exclusive(*after))));
         let keys: Vec<Key> = streams.iter().map(|(key, _)| key.clone()).collect();
-        match self.read(lua(include_str!("scripts/page.lua"), &keys, args), parse_ranges).await {
+        match self.read(lua(PAGE_SCRIPT, &keys, args), parse_ranges).await {
             Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {}
             other => return other,
         }

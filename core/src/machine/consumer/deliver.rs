@@ -135,12 +135,15 @@ impl Consumer {
             queue,
             location: Location::Delivered,
         });
-        cx.stats.delivered += 1;
         let index = (index + usize::from(cx.mutant(Mutant::BatchIndex))) % batch.len();
         let index = u32::try_from(index).unwrap_or(u32::MAX);
         let (sub, batch) = (self.id, batch.clone());
         let message =
             Delivery { delivery, sub, broker, partition, retry, deliveries: count, attempt, fence, batch, index };
+        if let Some(why) = message.batch.body_fault(index as usize) {
+            return self.reject_unreadable(delivery, why, deliveries, cx);
+        }
+        cx.stats.delivered += 1;
         let location = match self.hold_back(&message, at, stream, cx) {
             true => Location::Deduplicating,
             false => self.dispatch(message, queue, cx),

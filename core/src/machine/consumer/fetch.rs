@@ -10,7 +10,7 @@
 
 use alloc::vec::Vec;
 
-use super::deliver::Via;
+use super::bodies::Undelivered;
 use super::reader::Reader;
 use super::watch::Watch;
 use super::{Consumer, Deliveries};
@@ -35,6 +35,7 @@ pub(super) struct Fetch {
     backlog: Backlog,
     share: Share,
     pub(super) watch: Watch,
+    pub(super) undelivered: Undelivered,
     /// The most entries in one read or claim.
     batch: u32,
     /// `in_flight`, less the retries and dead letters that the broker has not accepted.
@@ -67,7 +68,16 @@ pub(super) enum Backlog {
 impl Default for Fetch {
     fn default() -> Self {
         let (share, watch) = (Share::default(), Watch::default());
-        Self { read: None, reads: 0, backlog: Backlog::Likely, share, watch, batch: MAX_BATCH, capacity: u32::MAX }
+        Self {
+            read: None,
+            reads: 0,
+            backlog: Backlog::Likely,
+            share,
+            watch,
+            undelivered: Undelivered::default(),
+            batch: MAX_BATCH,
+            capacity: u32::MAX,
+        }
     }
 }
 
@@ -182,6 +192,15 @@ impl Consumer {
         }
     }
 
+    /// Makes a read that has just ended outstanding again, with credit for the `entries` that it has yet to deliver.
+    pub(super) fn prolong_read(&mut self, at: u32, read: Outstanding, entries: u32) {
+        if let Some(reader) = self.readers.get_mut(at) {
+            reader.fetch.read = Some(Outstanding { reserved: entries, blocks: false, ..read });
+            self.credit.reserve(entries);
+            self.dirty.batch_reads += 1;
+        }
+    }
+
     pub(super) fn read_group(&self, at: u32, keys: Vec<Key>, count: u32, blocks: bool, cx: &mut Cx<'_>) {
         let read = ReadGroup {
             group: self.spec.group.clone(),
@@ -221,7 +240,7 @@ impl Consumer {
                     cx.stats.reads += u64::from(!entries.is_empty());
                     cx.stats.empty_reads += u64::from(entries.is_empty());
                     self.after_read(at, Some(&entries), outstanding);
-                    return self.deliver(at, entries, Via::Read, deliveries, cx);
+                    return self.deliver_read(at, (outstanding, entries), deliveries, cx);
                 }
                 Err(_) => cx.stats.misshapen += 1,
             },

@@ -11,7 +11,7 @@
 //! | decide what to send | [`flush`], [`credit`], [`prefetch`], [`shortage`], [`throttle`], [`agenda`] |
 //! | share the work in a large group | [`crowd`], [`wake`] |
 //! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`released`], [`bucket`], [`tenants`], [`replies`] |
-//! | deliver messages | [`deliver`], [`dedupe`], [`order`] |
+//! | deliver messages | [`bodies`], [`deliver`], [`dedupe`], [`order`] |
 //! | settle and clean up | [`outbox`], [`trim`], [`stop`] |
 
 #![allow(clippy::result_large_err, reason = "a refusal returns the argument, which is rare and costs one move")]
@@ -19,6 +19,7 @@
 mod agenda;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
+mod bodies;
 mod bucket;
 mod claim;
 mod credit;
@@ -121,6 +122,8 @@ struct Consumer {
     timers: Timers,
     /// `None` unless the subscription deduplicates messages.
     dedupe: Option<dedupe::Dedupe>,
+    /// The earliest time for another `body_unreadable` warning.
+    next_body_warning: Mono,
     tally: Tally,
 }
 
@@ -556,6 +559,7 @@ impl Consumer {
             tenancy: None,
             timers,
             dedupe,
+            next_body_warning: Mono(0),
             tally: Tally::default(),
         }
     }

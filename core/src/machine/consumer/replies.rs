@@ -19,6 +19,7 @@ impl Consumer {
             TopicTag::Rejoin => {}
             TopicTag::PartitionCount => self.on_partition_count(at, reply, cx),
             TopicTag::Read => self.on_read(at, reply, deliveries, cx),
+            TopicTag::Payloads => self.on_payloads(at, reply, deliveries, cx),
             TopicTag::Take { visits } => self.on_taken(at, visits, reply, deliveries, cx),
             TopicTag::FreeHandled(stream) => self.on_freed(at, stream, reply, cx),
             TopicTag::Positions => self.on_positions(at, reply, cx),
@@ -54,7 +55,9 @@ impl Consumer {
     /// Handles a command whose reply will never arrive, because its connection was lost.
     pub(super) fn on_orphan(&mut self, at: u32, tag: TopicTag, cx: &mut Cx<'_>) {
         match tag {
-            TopicTag::Read | TopicTag::Positions | TopicTag::Watch | TopicTag::Follow => self.lose_read(at, cx),
+            TopicTag::Read | TopicTag::Payloads | TopicTag::Positions | TopicTag::Watch | TopicTag::Follow => {
+                self.lose_read(at, cx)
+            }
             TopicTag::Ensure => {
                 if let Some(reader) = self.readers.get_mut(at) {
                     reader.registration.on_ensure_orphan();

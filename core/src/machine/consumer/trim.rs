@@ -31,6 +31,8 @@ const FREE_HANDLED: &str = concat!(
     include_str!("../../scripts/lib/namespace.lua"),
     include_str!("../../scripts/lib/memory.lua"),
     include_str!("../../scripts/lib/padded.lua"),
+    include_str!("../../scripts/lib/payload.lua"),
+    include_str!("../../scripts/lib/payload_trim.lua"),
     include_str!("../../scripts/free_handled.lua")
 );
 /// The average time from an acknowledgement to the trim that it causes.

@@ -17,6 +17,7 @@ use crate::reply::{Reply, StreamId, View};
 /// The consumer name under which a backlog is taken. Other consumers claim its entries if the drain dies.
 const MOVER: &str = "@drain";
 const TAKE: &str = concat!(
+    include_str!("../../../scripts/lib/payload.lua"),
     include_str!("../../../scripts/lib/foreign.lua"),
     include_str!("../../../scripts/lib/padded.lua"),
     include_str!("../scripts/take_backlog.lua")

@@ -30,6 +30,7 @@ end
 local jobs, bytes, rank = {}, 0, '0-0'
 local function add(fields, item, pending)
   local at = {}
+  inline_payload(KEYS[1], fields)
   for k = #fields - 1, 1, -2 do at[fields[k]], bytes = k + 1, bytes + #fields[k] + #fields[k + 1] + 16 end
   if not (is_copy or string.find(KEYS[1], 'stream:topic:', 1, true)) then at.payload = nil end   -- an adopted stream
   local id = string.sub(fields[at.id] or is_copy and fields[at.origin] or rank, 1, longest)

@@ -25,8 +25,8 @@ local page, by_id, from, budget = {}, {}, first, tonumber(ARGV[4])
 while #page < tonumber(ARGV[3]) and budget > 0 do -- one at a time, because COUNT does not limit bytes
   local entry = redis.call('XRANGE', stream, from, '+', 'COUNT', 1)[1]
   if not entry then break end
-  for _, word in ipairs(entry[2]) do budget = budget - #word - 8 end
   page[#page + 1], from = { entry[1], escape_foreign(stream, entry[2]), {} }, '(' .. entry[1]
+  for _, word in ipairs(entry[2]) do budget = budget - #word - 8 end
   by_id[entry[1]] = page[#page]
 end
 local last = #page > 0 and page[#page][1] or '+'

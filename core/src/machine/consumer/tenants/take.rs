@@ -32,6 +32,7 @@ pub(super) const SCRIPT: &str = concat!(
     include_str!("../../../scripts/lib/namespace.lua"),
     include_str!("../../../scripts/lib/memory.lua"),
     include_str!("../../../scripts/lib/fold.lua"),
+    include_str!("../../../scripts/lib/payload.lua"),
     include_str!("../../../scripts/lib/tenant_queues.lua"),
     include_str!("../../../scripts/lib/tenant_sort.lua"),
     include_str!("../../../scripts/take_turns.lua")

@@ -269,7 +269,7 @@ impl Script {
             Self::Rejoin => "e3326db96eb6c52be1e4424e69fe27c300c8b862",
             Self::Release => "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
-            Self::Replay => "b489d9c84134c54e7d5a1f54dfc31aa96de23fb5",
+            Self::Replay => "974060357d22e77ffeab087fc7a699aed73a07e5",
             Self::Retry => "e12ef9c27fe9def759f6bae909bfe22ac56e93e9",
             Self::Schedule => "881e18f35bd4e748319c54f822f56891bfac3162",
             Self::Skip => "80de084a1698a9741e09af094dfe2814a8af8174",

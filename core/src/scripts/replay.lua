@@ -2,6 +2,7 @@
 -- KEYS: the dead letters, the destination. ARGV: the group or '' for any, the partition, then the ids of dead letters,
 -- and optionally 'run FIRST', from which their new runs are numbered.
 -- Reply: for each dead letter its new entry id, 'gone', or 'other' if it is from another group or partition.
+-- A dead letter of the Java layout names neither.
 local JAVA = { originalTopic = true, partitionId = true, originalMessageId = true }      -- added after `dead-group`
 redis.call('XDEL', KEYS[1], '0-0')                  -- a write that memory pressure does not refuse: a replay moves, it does not add
 local out, first = {}, string.match(ARGV[#ARGV], '^run (%d+)$')
@@ -17,7 +18,7 @@ for i = 3, first and #ARGV - 1 or #ARGV do
       if f == 'dead-group' then from = v elseif f == 'dead-partition' then part = v elseif f == 'dead-origin' then origin = v
       elseif f ~= 'attempt' and f ~= 'expires' and string.sub(f, 1, 5) ~= 'dead-' and not (from ~= '' and JAVA[f]) then b[#b + 1] = f; b[#b + 1] = v end
     end
-    if part ~= ARGV[2] or (ARGV[1] ~= '' and from ~= ARGV[1]) then out[#out + 1] = 'other'
+    if (part ~= '' and part ~= ARGV[2]) or (ARGV[1] ~= '' and from ~= ARGV[1]) then out[#out + 1] = 'other'
     else
       if first and has_id and ARGV[1] ~= '' then
         b[#b + 1] = 'dead-replay'; b[#b + 1] = string.format('%.0f', math.max(first + i - 3, sent + 1))

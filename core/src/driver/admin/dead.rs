@@ -14,7 +14,8 @@ use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::name::is_name;
-use crate::reply::{Entries, StreamId, Writer};
+use crate::op::{OpError, Refused};
+use crate::reply::{Entries, ErrorReply, StreamId, Writer};
 use crate::script::Script;
 use crate::topic::{run, stored};
 
@@ -29,7 +30,7 @@ pub struct DeadLetter {
     pub broker: Endpoint,
     /// The partition that the message came from.
     pub partition: u32,
-    /// The group that dead-lettered the message.
+    /// The group that dead-lettered the message. Empty if the Java library redis-streaming did.
     pub group: String,
     /// The body, as [`Job::body`](crate::driver::Job::body) returns it.
     pub body: Bytes,
@@ -92,7 +93,8 @@ impl Admin {
     /// Redelivers the dead letters that match `letters`, and resets their attempt counts.
     ///
     /// Each message goes to the retry stream of its original partition and group, so groups that already processed it
-    /// do not receive it again. A message that several groups dead-lettered has one dead letter per group.
+    /// do not receive it again. A message that several groups dead-lettered has one dead letter per group. A dead
+    /// letter of the Java library redis-streaming names no group, so it returns to its partition, where every group gets it.
     ///
     /// Each dead letter is moved atomically, so concurrent replays do not duplicate it and an interrupted replay can be
     /// repeated. The exception is an entry with more than 3,950 fields: it is copied and deleted in two steps, so an
@@ -101,7 +103,8 @@ impl Admin {
     /// # Errors
     ///
     /// [`Error::NoSuchBroker`] if selected dead letters may remain on an unavailable broker, and as
-    /// [`dead_letters`](Self::dead_letters). Those replayed before the error stay replayed.
+    /// [`dead_letters`](Self::dead_letters). An entry in an unknown format stays, and is reported as refused after the
+    /// others. Those replayed before the error stay replayed.
     pub async fn replay(&self, topic: &str, letters: Letters) -> Result<Swept, Error> {
         self.replaying(topic, letters).await?.finish().await
     }
@@ -175,7 +178,7 @@ pub struct Sweep {
     /// Selected dead letters that are not yet processed, all from one broker.
     found: VecDeque<Found>,
     so_far: Swept,
-    /// The refusal of an oversized dead letter, returned after all others have been replayed.
+    /// The refusal of an oversized or unknown dead letter, returned after all others have been replayed.
     refused: Option<Error>,
 }
 
@@ -222,7 +225,12 @@ impl Sweep {
                 group: text(&page.entries, *at, b"dead-group"),
                 is_wide: 2 * page.entries.fields(*at).count() > SCRIPT_VALUES,
             };
-            self.found.extend(page.places.iter().map(found));
+            let (usable, unknown): (Vec<usize>, Vec<usize>) =
+                page.places.iter().partition(|at| self.action == Action::Drop || has_known_format(&page.entries, **at));
+            self.found.extend(usable.iter().map(found));
+            if let (Some(at), Some(broker)) = (unknown.first(), self.search.broker()) {
+                self.refused = Some(broker.unknown_format(page.entries.id(*at)));
+            }
         }
         if let Err(error) = self.apply(most).await {
             self.search.skip_broker(error)?;
@@ -251,9 +259,13 @@ impl Sweep {
                     by_target.entry((letter.partition, letter.group.clone())).or_default().push(letter.entry);
                 }
                 for ((partition, group), entries) in by_target {
-                    for answer in broker.replay(topic, partition, &group, &entries).await? {
-                        let back = StreamId::parse(answer.as_bytes()).is_some();
-                        *(if back { &mut self.so_far.done } else { &mut self.so_far.gone }) += 1;
+                    for (answer, entry) in broker.replay(topic, partition, &group, &entries).await?.iter().zip(&entries)
+                    {
+                        match answer.as_str() {
+                            "gone" => self.so_far.gone += 1,
+                            "other" => self.refused = Some(broker.unknown_format(*entry)),
+                            _ => self.so_far.done += 1,
+                        }
                     }
                     // Removed only after success, so that the next step retries a refused batch.
                     self.found.retain(|letter| !entries.contains(&letter.entry));
@@ -296,7 +308,7 @@ impl Broker {
         group: &str,
         entries: &[StreamId],
     ) -> Result<Vec<String>, Error> {
-        let (target, group) = destination(topic, partition, group);
+        let (target, group) = self.destination(topic, partition, group).await?;
         let mut args = alloc::vec![Arg::Text(group.into()), Arg::from(partition)];
         args.extend(entries.iter().map(|id| Arg::Id(*id)));
         args.push(Arg::Text(alloc::format!("run {}", self.admin.begin_runs(entries.len()).await?).into()));
@@ -312,7 +324,7 @@ impl Broker {
         if found.is_empty() {
             return Ok(false);
         }
-        let (target, group) = destination(topic, letter.partition, &letter.group);
+        let (target, group) = self.destination(topic, letter.partition, &letter.group).await?;
         let mut fields = replayed_fields(&found);
         if !group.is_empty() && found.field(0, b"id").is_some() {
             fields.splice(2..2, [run::REPLAYED.into(), super::word(self.admin.begin_runs(1).await?)]);
@@ -327,15 +339,29 @@ impl Broker {
         let command = ["XDEL", stream.as_str()].into_iter().chain(ids.iter().map(String::as_str));
         self.read(words(command), parse::number).await
     }
+
+    /// The stream and group that a dead letter returns to. Without a valid group it goes to a partition, for all groups.
+    async fn destination<'a>(&self, topic: &str, partition: u32, group: &'a str) -> Result<(Key, &'a str), Error> {
+        if is_name(group) {
+            return Ok((key::retry_stream(topic, partition, group), group));
+        }
+        // Another program may have named a partition that no consumer reads.
+        Ok((key::partition(topic, partition % self.count(topic).await?.used().max(1)), ""))
+    }
+
+    fn unknown_format(&self, entry: StreamId) -> Error {
+        let text = alloc::format!(
+            "entry {entry} stays, because it is not a dead letter of Flota or of Java's redis-streaming with StringCodec; \
+             replay it with the program that wrote it, or drop it"
+        );
+        let refused = Refused { broker: self.info.address.clone(), error: ErrorReply::new(text.as_bytes()) };
+        Error::Op(OpError::Refused(refused.into()))
+    }
 }
 
-/// The stream and group that a dead letter returns to. Without a valid group it goes to the partition, for all groups.
-fn destination<'a>(topic: &str, partition: u32, group: &'a str) -> (Key, &'a str) {
-    if is_name(group) {
-        (key::retry_stream(topic, partition, group), group)
-    } else {
-        (key::partition(topic, partition), "")
-    }
+/// Redisson's default codec writes even the field names in binary.
+fn has_known_format(entries: &Entries, at: usize) -> bool {
+    entries.field(at, b"dead-partition").is_some() || !entries.is_foreign(at)
 }
 
 /// The fields of the first entry as `scripts/replay.lua` writes them.
@@ -380,7 +406,8 @@ pub(super) fn id(entries: &Entries, at: usize) -> String {
 }
 
 pub(super) fn partition(entries: &Entries, at: usize) -> u32 {
-    number(entries, at, b"dead-partition")
+    let is_own = entries.field(at, b"dead-partition").is_some();
+    number(entries, at, if is_own { b"dead-partition" } else { b"partitionId" })
 }
 
 pub(super) fn text(entries: &Entries, at: usize, name: &[u8]) -> String {

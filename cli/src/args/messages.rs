@@ -133,6 +133,10 @@ pub(crate) enum From {
 pub(crate) struct ConsumeArgs {
     #[command(flatten)]
     pub(crate) source: SourceArgs,
+    /// With --stream, the field NAME of each entry is the body, unchanged; an entry without it becomes a dead letter
+    /// [default: a JSON object of all fields]
+    #[arg(long, value_name = "NAME", conflicts_with = "topic", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) body_field: Option<String>,
     /// The consumer group; each group gets every message, and its consumers share the work
     #[arg(short, long, value_parser = name)]
     pub(crate) group: String,

@@ -1,5 +1,6 @@
 //! Stream entries extracted from a reply, stored as ranges into its buffer with parsed ids.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -16,6 +17,8 @@ pub struct Entries {
     texts: Vec<Range>,
     /// The index of the adopted stream, whose entries are all foreign.
     adopted: Option<u32>,
+    /// The field that is the body of a foreign entry.
+    body_field: Option<Arc<str>>,
     cache: Cache,
 }
 
@@ -189,6 +192,7 @@ impl Entries {
             entries: alloc::vec![entry],
             texts: ranges,
             adopted: (self.adopted == Some(stream)).then_some(0),
+            body_field: self.body_field.clone(),
             cache: Cache::default(),
         }
     }
@@ -196,6 +200,14 @@ impl Entries {
     /// Records that the stream with this index belongs to another program.
     pub(crate) fn set_adopted(&mut self, stream: usize) {
         self.adopted = stream.try_into().ok();
+    }
+
+    pub(crate) fn set_body_field(&mut self, name: Option<&Arc<str>>) {
+        self.body_field = name.cloned();
+    }
+
+    pub(super) fn body_field(&self) -> Option<&str> {
+        self.body_field.as_deref()
     }
 
     pub(super) fn is_adopted(&self, entry: usize) -> bool {

@@ -66,7 +66,7 @@ impl Entries {
         self.field(entry, BODY).filter(|_| !self.is_adopted(entry))
     }
 
-    /// The field `payload`, or else all fields as a JSON object.
+    /// The field `payload`, or else the [named field](Self::set_body_field), or else all fields as a JSON object.
     pub(crate) fn body(&self, entry: usize, writer: Writer) -> &[u8] {
         let payload = self.payload(entry).filter(|payload| self.extra_encodings(entry, payload) == 0);
         payload.unwrap_or_else(|| self.foreign_body(entry, writer))
@@ -81,7 +81,10 @@ impl Entries {
     }
 
     /// Why [`body`](Self::body) is not what the sender meant, so that no handler may get it.
-    pub(crate) fn body_fault(&self, entry: usize) -> Option<String> {
+    pub(crate) fn body_fault(&self, entry: usize, writer: Writer) -> Option<String> {
+        if let Some(name) = self.body_field().filter(|_| self.is_foreign(entry)) {
+            return self.named_body(entry, writer).is_none().then(|| format!("it lacks the body field {name:?}"));
+        }
         let key = self.has_empty_text(Some(entry)).then(|| self.payload_key(entry))??;
         Some(format!("its payload {key:?} is missing, invalid or outside the keys of the topic"))
     }
@@ -144,10 +147,18 @@ impl Entries {
             if let Some(payload) = self.payload(entry) {
                 return Box::new(unquote(payload, self.extra_encodings(entry, payload)));
             }
+            if let Some(body) = self.named_body(entry, writer) {
+                return Box::new(Bytes::copy_from_slice(body));
+            }
             // An element of a list has the id that no stream entry can have.
             let has_fields = self.id(entry) != StreamId::MIN && !self.is_deleted(entry);
             Box::new(if has_fields { to_json(&self.sent_fields(entry, writer)).into() } else { Bytes::new() })
         })
+    }
+
+    fn named_body(&self, entry: usize, writer: Writer) -> Option<&[u8]> {
+        let wanted = self.body_field()?.as_bytes();
+        self.sent_fields(entry, writer).into_iter().find(|(name, _)| *name == wanted).map(|(_, value)| value)
     }
 
     fn json_headers(&self, entry: usize) -> &[(String, String)] {

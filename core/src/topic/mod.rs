@@ -79,6 +79,7 @@ pub struct TopicSpec {
     replicas: u32,
     debounce: Option<Duration>,
     run: Option<run::Run>,
+    body_field: Option<Arc<str>>,
 }
 
 impl TopicSpec {
@@ -132,6 +133,7 @@ impl TopicSpec {
             replicas: 0,
             debounce: None,
             run: None,
+            body_field: None,
         })
     }
 
@@ -158,6 +160,7 @@ impl TopicSpec {
             replicas: 0,
             debounce: None,
             run: None,
+            body_field: None,
         }))
     }
 
@@ -203,6 +206,17 @@ impl TopicSpec {
     #[must_use]
     pub fn debounced(&self, quiet: Duration) -> Arc<Self> {
         Arc::new(Self { debounce: Some(quiet), ..self.clone() })
+    }
+
+    /// Returns a copy whose subscriptions deliver the field `name` as the body of another program's entry. They dead-letter
+    /// such an entry if it lacks the field.
+    #[must_use]
+    pub fn with_body_field(&self, name: &str) -> Arc<Self> {
+        Arc::new(Self { body_field: Some(name.into()), ..self.clone() })
+    }
+
+    pub(crate) fn body_field(&self) -> Option<&Arc<str>> {
+        self.body_field.as_ref()
     }
 
     /// Returns a copy that states a partition count.

@@ -86,7 +86,11 @@ async fn open(fleet: &Fleet, topic: &str, args: &ConsumeArgs) -> Result<Topic, F
     if fleet.wait_for_announced().await.is_ok() {
         warn_of_topic(fleet, topic).await;
     }
-    Ok(fleet.client.stream(&key))
+    let stream = fleet.client.stream(&key);
+    Ok(match args.body_field.as_ref().filter(|_| topic == args.source.topic()) {
+        Some(name) => stream.body_field(name),
+        None => stream,
+    })
 }
 
 fn group(group: Group, args: &ConsumeArgs) -> Result<Group, Failure> {

@@ -51,8 +51,8 @@ impl Client {
     /// Returns a handle for consuming the existing stream `key`, which another program writes, on every broker.
     ///
     /// A [group](Topic::group) that exists on the stream keeps its position, its pending entries and its other workers.
-    /// The body of a job is a JSON object of the entry's fields. The stream is not trimmed unless you set a
-    /// [retention](Topic::retention), and a broker that lacks it gets an empty one.
+    /// The body of a job is a JSON object of the entry's fields, or [one field](Topic::body_field). The stream is not
+    /// trimmed unless you set a [retention](Topic::retention), and a broker that lacks it gets an empty one.
     ///
     /// The key is exact, also in a namespace. Admin calls take the handle's [name](Topic::name), such as `@orders`.
     /// Sends fail with [`Error::Name`], and so does every operation if the key is [invalid](TopicSpec::adopted).
@@ -103,6 +103,17 @@ impl Topic {
     #[must_use]
     pub fn retention(mut self, retention: Retention) -> Self {
         self.spec = self.spec.map(|spec| spec.retaining(retention));
+        self
+    }
+
+    /// Names the field that is the body in the entries of an [existing stream](Client::stream). Handlers get its bytes
+    /// unchanged, and [`Job::fields`](super::Job::fields) still has all fields. Default: a JSON object of all fields.
+    ///
+    /// An entry without the field becomes a dead letter, with the warning `body_unreadable`. Retries and dead letters keep
+    /// all fields. In a topic, this applies to the entries that have no field `payload`.
+    #[must_use]
+    pub fn body_field(mut self, name: &str) -> Self {
+        self.spec = self.spec.map(|spec| spec.with_body_field(name));
         self
     }
 

@@ -41,6 +41,7 @@ impl Consumer {
             let partition = |named: &Option<u16>| claimed.or(*named) == Some(0);
             streams.iter().position(partition).into_iter().for_each(|stream| batch.set_adopted(stream));
         }
+        batch.set_body_field(self.spec.topic.body_field());
         let batch = Arc::new(batch);
         reader.scan.on_fetched(batch.len());
         let server_ms = reader.session.server_ms(cx.now.mono);
@@ -140,7 +141,7 @@ impl Consumer {
         let (sub, batch) = (self.id, batch.clone());
         let message =
             Delivery { delivery, sub, broker, partition, retry, deliveries: count, attempt, fence, batch, index };
-        if let Some(why) = message.batch.body_fault(index as usize) {
+        if let Some(why) = message.batch.body_fault(index as usize, message.writer()) {
             return self.reject_unreadable(delivery, why, deliveries, cx);
         }
         cx.stats.delivered += 1;

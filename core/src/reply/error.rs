@@ -130,6 +130,8 @@ impl ErrorClass {
             "UNBLOCKED" => Self::Unblocked,
             "EXECABORT" => Self::ExecAbort,
             "NOPROTO" => Self::NoProto,
+            // The wording of Azure.
+            "ERR" if text.starts_with("ERR WRONGPASS") => Self::WrongPass,
             "ERR" if is_unknown_command(text) => Self::UnknownCommand,
             _ => Self::Other,
         }

@@ -54,6 +54,8 @@ pub(crate) enum Route {
 pub(crate) enum Own {
     Hello,
     Auth,
+    /// `AUTH` after the handshake.
+    Renewal,
     SetName,
     Select,
     ClientId,

@@ -8,8 +8,11 @@ use crate::config::{Credentials, Endpoint};
 use crate::time::Now;
 
 impl Engine {
-    /// Replaces [`Config::credentials`](crate::config::Config::credentials) for new connections, for example after a
-    /// password rotation. Open connections are kept. Connections that wait for a redial are dialled immediately.
+    /// Replaces [`Config::credentials`](crate::config::Config::credentials), for example with the next token. Open
+    /// connections send `AUTH`, and those that wait for a redial are dialled immediately.
+    ///
+    /// While a broker refuses the new credentials, its connections use the last ones that it accepted, and repeat `AUTH`
+    /// every 5 s. The engine reports this as `password_refused`.
     pub fn set_credentials(&mut self, now: Now, credentials: Option<Arc<Credentials>>) {
         self.config.credentials = credentials;
         if self.life != Life::Stopped {

@@ -19,6 +19,7 @@
 //! | `times 256 LINE` | Repeats the input `LINE` 256 times. |
 //! | `datagram FROM up A ADDRESS SECONDS` | Delivers an announcement. `A` stands for a GUID that consists of As. |
 //! | `destinations ADDRESS…` | Replaces the destinations of an engine configured with `announce=ADDRESS`. |
+//! | `password NEW` | Replaces the password of the user `app`. |
 //! | `connected c0`, `sent c0 5`, `closed c0 refused` | Reports a socket event. |
 //! | `reply c0 +PONG` | Delivers a broker's reply. See [`literal`] for the syntax. |
 //! | `handshake c0 run=R store=S client=7` | Reports the connection as open and replies to its whole handshake. |
@@ -172,6 +173,7 @@ conversations! {
     handshake_cluster
     handshake_old_server
     handshake_refused
+    login_renewed
     handshake_renamed
     idle_timeout
     unblock_overtakes_read

@@ -106,6 +106,11 @@ impl Watched {
         self.after()
     }
 
+    pub(super) fn credentials(&mut self, credentials: crate::config::Credentials) -> Vec<Output> {
+        self.engine.set_credentials(self.now, Some(credentials.into()));
+        self.after()
+    }
+
     pub(super) fn connected(&mut self, conn: ConnId) -> Vec<Output> {
         if let Some(wire) = self.wires.get_mut(&conn) {
             wire.connected = true;

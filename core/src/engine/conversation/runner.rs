@@ -145,6 +145,7 @@ impl Runner {
                 self.watched().datagram(from, &datagram(more))
             }
             "destinations" => self.watched().destinations(rest.split(' ').map(|to| to.parse().expect(to)).collect()),
+            "password" => self.watched().credentials(Credentials { user: "app".into(), password: rest.into() }),
             "connected" => {
                 let conn = self.conns.find(rest);
                 self.watched().connected(conn)

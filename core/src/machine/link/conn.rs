@@ -9,6 +9,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::time::Duration;
 
+use super::login::Login;
 use crate::command::list::OnList;
 use crate::command::{By, Command, Eval};
 use crate::config::Timing;
@@ -72,6 +73,7 @@ pub(crate) struct Conn {
     /// The server's run id. Only set on read connections.
     pub(crate) run: Arc<str>,
     pub(crate) timer: TimerSlot,
+    pub(super) login: Login,
     slots: VecDeque<Slot>,
     answered: u64,
     accepted: u64,
@@ -161,6 +163,7 @@ impl Conn {
             facts: None,
             run: Arc::default(),
             timer,
+            login: Login::default(),
             slots: VecDeque::new(),
             answered: 0,
             accepted: 0,

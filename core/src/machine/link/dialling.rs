@@ -1,14 +1,14 @@
-//! Handles the driver's reports about dials and credentials, and explains early connection failures.
+//! Handles the driver's reports about dials, and explains early connection failures.
 
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use super::Links;
 use super::conn::{Conn, DialStage, Phase};
-use crate::effect::Cx;
-use crate::id::{BrokerId, ConnId};
+use crate::id::BrokerId;
 use crate::output::{Closed, ClosedReason};
+#[cfg(feature = "std")]
+use crate::{effect::Cx, id::ConnId};
 
 impl Links {
     #[cfg(feature = "std")]
@@ -17,24 +17,6 @@ impl Links {
             conn.set_stage(stage, cx.now.mono);
             cx.timers.arm(conn.timer, conn.deadline(&cx.config.timing));
         }
-    }
-
-    #[cfg(feature = "std")]
-    pub(crate) fn take_auth_failure(&mut self) -> bool {
-        core::mem::take(&mut self.auth_failed)
-    }
-
-    /// Dials every connection that is waiting out its backoff.
-    pub(crate) fn on_new_credentials(&mut self, cx: &mut Cx<'_>) {
-        self.credentials_changed = Some(cx.now.mono);
-        for broker in self.links.iter().map(|(broker, _)| broker).collect::<Vec<_>>() {
-            self.redial(broker, cx);
-        }
-    }
-
-    /// Whether the connection may have logged in with credentials that were replaced since.
-    pub(super) fn has_old_credentials(&self, id: ConnId) -> bool {
-        self.conns.get(id).is_some_and(|conn| Some(conn.dialled()) <= self.credentials_changed)
     }
 
     /// The database that the broker's connections use.

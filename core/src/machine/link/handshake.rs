@@ -6,13 +6,11 @@
 //! a server is loading.
 
 use alloc::string::{String, ToString};
-use alloc::sync::Arc;
 
 use super::clock::{ServerClock, time_ms};
 use super::conn::{Phase, Role, as_replica, read_info, unsupported_mode, unusable_reason};
 use super::{Links, State};
 use crate::command::Command;
-use crate::config::Credentials;
 use crate::diagnostic::remedy;
 use crate::effect::{Cx, Effect, Own, Route};
 use crate::id::ConnId;
@@ -33,6 +31,7 @@ impl Links {
                     self.on_login_refused(id, error.class(), error.text(), cx);
                 }
             }
+            Own::Renewal => self.on_login_renewed(id, reply, cx),
             // The server is usable even if it refuses the client name.
             Own::SetName => self.select_database(id, cx),
             Own::Select => self.on_selected(id, reply, cx),
@@ -75,16 +74,18 @@ impl Links {
                 return self.fail(id, UnreadyReason::NotRedis, detail, cx);
             }
             self.conns.get_mut(id).into_iter().for_each(|conn| conn.pushes = true);
+            self.on_login_accepted(id);
             return self.select_database(id, cx);
         };
         match error.class() {
             ErrorClass::UnknownCommand | ErrorClass::NoProto => {
-                if let Some(credentials) = self.credentials(id, cx) {
+                if let Some(credentials) = self.credentials(id) {
                     self.emit(id, Command::Auth(credentials), Route::Own(Own::Auth), cx);
                 }
                 let name = self.name_of(id);
                 self.emit(id, Command::SetName(name), Route::Own(Own::SetName), cx);
             }
+            ErrorClass::WrongPass if self.fall_back(id, cx) => {}
             _ if remedy::is_maxclients(error.text()) => self.fail(id, UnreadyReason::Closed, error.text(), cx),
             _ if remedy::is_protected_mode(error.text()) => self.fail(id, UnreadyReason::Auth, PROTECTED_MODE, cx),
             class => self.on_login_refused(id, class, error.text(), cx),
@@ -93,7 +94,7 @@ impl Links {
 
     /// Points out white space or quotes around a rejected password. They are not removed, because they may belong to it.
     fn on_login_refused(&mut self, id: ConnId, class: ErrorClass, error: &str, cx: &mut Cx<'_>) {
-        let note = match self.credentials(id, cx).filter(|_| class == ErrorClass::WrongPass) {
+        let note = match self.credentials(id).filter(|_| class == ErrorClass::WrongPass) {
             Some(login) if login.password.is_empty() => " (the password is empty)",
             Some(login) if login.password.trim() != login.password => " (the password starts or ends with white space)",
             Some(login) if unquoted(&login.password) != login.password => {
@@ -102,10 +103,6 @@ impl Links {
             _ => "",
         };
         self.fail(id, refusal_reason(class), &[without_arguments(error), note].concat(), cx);
-    }
-
-    pub(super) fn credentials(&self, id: ConnId, cx: &Cx<'_>) -> Option<Arc<Credentials>> {
-        self.access_of(id)?.credentials(cx.config.credentials.as_ref())
     }
 
     /// `SELECT` has a round trip of its own: if it failed, pipelined commands would write to database 0.
@@ -255,6 +252,7 @@ impl Links {
         cx.timers.disarm(link.timer);
         self.kill_abandoned(id, cx);
         self.start_keepalive(id, broker, cx);
+        self.renew_login(id, cx);
         self.close_stale_readers(broker, cx);
         cx.effect(Effect::Ready(broker));
         self.resume_readers(broker, cx);
@@ -291,7 +289,7 @@ impl Links {
 }
 
 /// Strips the arguments that a server quotes in an unknown-command error, because they may include the password.
-fn without_arguments(error: &str) -> &str {
+pub(super) fn without_arguments(error: &str) -> &str {
     error.split_once(", with args beginning with").map_or(error, |(start, _)| start)
 }
 

@@ -16,6 +16,7 @@ mod conn;
 mod dialling;
 mod handshake;
 mod keepalive;
+mod login;
 mod losing;
 mod replies;
 mod succession;
@@ -97,6 +98,7 @@ struct Link {
     full: bool,
     mismatch_reported: bool,
     keepalive: keepalive::Keepalive,
+    logins: login::History,
     succession: succession::Succession,
     /// Whether `CLIENT UNBLOCK` works; `None` until the command connection has tried it.
     allows_unblock: Option<bool>,
@@ -181,6 +183,7 @@ impl Links {
             full: false,
             mismatch_reported: false,
             keepalive: keepalive::Keepalive::default(),
+            logins: login::History::default(),
             succession: succession::Succession::default(),
             allows_unblock: None,
         };
@@ -353,8 +356,7 @@ impl Links {
         let Some(conn) = self.conns.get_mut(id) else { return stale(cx) };
         if conn.phase == Phase::ExpectConnect {
             conn.enter(Phase::ExpectHello, cx.now.mono);
-            let hello = self.hello(id, cx);
-            self.emit(id, hello, Route::Own(Own::Hello), cx);
+            self.send_hello(id, cx.config.credentials.clone(), cx);
         }
     }
 
@@ -396,6 +398,7 @@ impl Links {
     pub(crate) fn on_conn_timer(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         self.check_deadline(id, cx);
         self.keep_alive(id, cx);
+        self.renew_login(id, cx);
     }
 
     /// Closes a connection whose deadline has passed, or sends `PING` if it is an idle command connection.
@@ -552,11 +555,6 @@ impl Links {
         let mut store = [0; 16];
         self.rng.fill(&mut store);
         Command::NameStore(store.into())
-    }
-
-    fn hello(&self, id: ConnId, cx: &Cx<'_>) -> Command {
-        let hello = crate::command::Hello { credentials: self.credentials(id, cx), name: self.name_of(id) };
-        Command::Hello(hello.into())
     }
 
     /// Returns a connection's client name.

@@ -131,6 +131,7 @@ impl Links {
         }
         self.kill_abandoned(id, cx);
         self.start_keepalive(id, broker, cx);
+        self.renew_login(id, cx);
     }
 
     fn reject(&mut self, id: ConnId, cx: &mut Cx<'_>) {

@@ -6,6 +6,8 @@ mod bootstrap;
 #[cfg(feature = "std")]
 mod connection;
 #[cfg(feature = "std")]
+mod credentials;
+#[cfg(feature = "std")]
 mod spans;
 
 use core::time::Duration;
@@ -14,6 +16,8 @@ pub(crate) use self::announce_keys::KeySource;
 pub use self::announce_port::AnnouncePort;
 #[cfg(feature = "std")]
 pub(crate) use self::connection::Connection;
+#[cfg(feature = "std")]
+pub(crate) use self::credentials::{Callback, CredentialsSource, PendingCredentials};
 #[cfg(feature = "std")]
 pub use self::spans::Propagator;
 #[cfg(feature = "std")]

@@ -3,6 +3,7 @@
 use crate::output::{Unready, UnreadyReason};
 use crate::reply::ErrorClass;
 
+pub(crate) const CALLBACK_FAILED: &str = "the credentials callback failed";
 pub(crate) const MEMORY: &str =
     "add consumers or brokers, raise maxmemory, or lower retention (--keep for channels); see `flota topics`";
 
@@ -57,6 +58,7 @@ pub(crate) fn for_connection(why: &Unready) -> &'static str {
         UnreadyReason::Tls => "check the TLS settings of client and server",
         UnreadyReason::Oom => MEMORY,
         UnreadyReason::Draining => "add a broker, or cancel the drain",
+        UnreadyReason::Closed if why.detail.starts_with(CALLBACK_FAILED) => "check the source of the credentials",
         UnreadyReason::Closed => "check the server's log, its maxclients limit and any proxy in between",
         UnreadyReason::Refusing => "check the server's disk, replicas and running scripts",
     }

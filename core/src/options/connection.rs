@@ -1,11 +1,10 @@
-//! The [`Options`] for broker URLs, TLS and password files.
+//! The [`Options`] for broker URLs and TLS.
 
 use alloc::collections::BTreeMap;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::vec::Vec;
-use std::path::PathBuf;
 
-use super::Options;
+use super::{CredentialsSource, Options};
 use crate::config::{Config, ConfigError, Endpoint};
 use crate::tls::Tls;
 use crate::url::BrokerUrl;
@@ -19,8 +18,7 @@ pub(crate) struct Connection {
     tls_by_url: BTreeMap<Endpoint, bool>,
     /// Whether the servers without a URL use TLS.
     tls_for_others: bool,
-    /// The user and the file.
-    pub(crate) password_file: Option<(String, PathBuf)>,
+    pub(crate) credentials: Option<CredentialsSource>,
 }
 
 impl Connection {
@@ -102,7 +100,7 @@ impl Options {
             login = login.or(url.access().credentials(None));
             addresses.push(url.endpoint().clone());
         }
-        if login.is_some() && self.config.credentials.is_none() && self.settings.connection.password_file.is_none() {
+        if login.is_some() && self.config.credentials.is_none() && self.settings.connection.credentials.is_none() {
             self.settings.access.treat_words_as_passwords();
             self.config.credentials = login;
         }
@@ -143,15 +141,6 @@ impl Options {
         self.settings.connection.uses_tls(broker)
     }
 
-    /// Reads the fleet's password from a file, in place of [`Config::credentials`]. `user` is empty for `requirepass`.
-    ///
-    /// The file is in UTF-8, or in UTF-16 with a byte order mark. Final line ends and blank lines are ignored. While a broker
-    /// rejects the password, the driver reads the file again every second, so a rotation needs no restart.
-    pub fn password_file(mut self, user: impl Into<String>, path: impl Into<PathBuf>) -> Self {
-        self.settings.connection.password_file = Some((user.into(), path.into()));
-        self
-    }
-
     /// The equivalent [`Config`], if dropping the other settings would not change what is connected to or how.
     pub(crate) fn into_plain(self) -> Result<Config, ConfigError> {
         let (has_keys, bootstraps) = (self.key_source().is_some(), self.bootstraps());
@@ -163,7 +152,7 @@ impl Options {
         let unsupported = [
             ("FLOTA_BOOTSTRAP", bootstraps),
             ("TLS", settings.connection.uses_any_tls()),
-            ("FLOTA_PASSWORD_FILE", settings.connection.password_file.is_some()),
+            ("FLOTA_PASSWORD_FILE", settings.connection.credentials.is_some()),
             ("FLOTA_ANNOUNCE_KEY_FILE", has_keys),
             ("FLOTA_NAMESPACE", settings.namespace.is_some()),
             ("a database number", access().any(|access| access.database() != 0)),

@@ -87,8 +87,11 @@ impl<N: Net> Resolver<N> {
         })
     }
 
-    pub(super) fn set_credentials(&mut self, credentials: Arc<Credentials>) {
-        self.options.config_mut().credentials = Some(credentials);
+    pub(super) fn set_credentials(&mut self, credentials: &Arc<Credentials>, now: Mono) {
+        // The lookups start with the first credentials.
+        if self.options.config_mut().credentials.replace(credentials.clone()).is_none() {
+            self.hold_until = now + self.options.config().timing.connect;
+        }
     }
 
     /// Starts a dial, or holds it until a first lookup has ended.

@@ -21,13 +21,14 @@ use super::conns::Conns;
 use super::dialler::{Dialler, Target};
 use super::front::Front;
 use super::key_file::KeyFile;
-use super::password::PasswordFile;
+use super::password::Password;
 use super::resolver::Resolver;
-use crate::config::{Config, ConfigError};
+use crate::config::{Config, ConfigError, Endpoint};
 use crate::driver::client::{BACKGROUND_GRACE, Client};
 use crate::driver::net::{Alarm, Net};
 use crate::driver::sockets::{Gauge, SpareSockets};
 use crate::engine::{Engine, Incarnation};
+use crate::id::ConnId;
 use crate::options::Options;
 use crate::output::Output;
 use crate::rng::Seed;
@@ -76,7 +77,7 @@ pub struct Driver<N: Net> {
     engine: Engine,
     conns: Conns<N>,
     resolver: Option<Box<Resolver<N>>>,
-    password: Option<Box<PasswordFile>>,
+    password: Option<Box<Password>>,
     key_file: Option<Box<KeyFile>>,
     udp: Option<AnnounceSocket<N::Socket>>,
     alarm: N::Alarm,
@@ -128,7 +129,7 @@ impl<N: Net> Driver<N> {
         (incarnation, seed): (Incarnation, Seed),
     ) -> Result<(Self, Client), ConfigError> {
         let mut options = options.into();
-        let password = PasswordFile::open(&mut options)?;
+        let password = Password::open(&mut options)?;
         // The client keeps the path of the key file, so that it signs roster entries with the current keys.
         let mut client = Client::new(&options, seed);
         let key_file = KeyFile::open(&mut options)?;
@@ -197,14 +198,7 @@ impl<N: Net> Driver<N> {
             self.front.abandoned(BACKGROUND_GRACE);
         }
         self.drain(now);
-        if let Some(credentials) = self.password.as_mut().and_then(|file| file.poll(&mut self.engine, now)) {
-            self.resolver.iter_mut().for_each(|resolver| resolver.set_credentials(credentials.clone()));
-            self.drain(now);
-        }
-        if let Some(resolver) = &mut self.resolver {
-            resolver.poll(&mut self.dialler, &mut self.engine, &mut self.conns, now, cx);
-            self.drain(now);
-        }
+        self.prepare_dials(now, cx);
         if self.front.shut_down(&mut self.engine, now) {
             self.drain(now);
         }
@@ -242,6 +236,41 @@ impl<N: Net> Driver<N> {
         }
         // Nothing progressed. The turn ends unless a deadline has passed.
         if self.is_alarm_set(cx, now) { Round::Idle } else { Round::Moved }
+    }
+
+    /// Advances what dials wait for: the credentials, then the lookups of host names.
+    fn prepare_dials(&mut self, now: Now, cx: &mut Context<'_>) {
+        if let Some(password) = &mut self.password {
+            let held = password.poll(&mut self.engine, now, cx);
+            if let (Some(resolver), Some(credentials)) = (&mut self.resolver, password.current()) {
+                resolver.set_credentials(credentials, now.mono);
+            }
+            held.into_iter().for_each(|(conn, to)| self.dial(conn, to, now));
+            self.drain(now);
+        }
+        if self.can_log_in()
+            && let Some(resolver) = &mut self.resolver
+        {
+            resolver.poll(&mut self.dialler, &mut self.engine, &mut self.conns, now, cx);
+            self.drain(now);
+        }
+    }
+
+    fn can_log_in(&self) -> bool {
+        self.password.as_ref().is_none_or(|password| password.current().is_some())
+    }
+
+    fn dial(&mut self, conn: ConnId, to: Endpoint, now: Now) {
+        if self.password.as_mut().is_some_and(|password| !password.admits(conn, &to, &mut self.engine, now)) {
+            return;
+        }
+        match &mut self.resolver {
+            Some(resolver) => resolver.dial(conn, to, &mut self.dialler, &mut self.engine, &mut self.conns, now),
+            None => {
+                let target = Target { conn, address: &to, broker: &to };
+                self.dialler.dial(&target, &mut self.conns, &mut self.engine, now);
+            }
+        }
     }
 
     /// Sets the alarm for the current deadline, if any. Returns `false` if it has already fired.
@@ -334,17 +363,12 @@ impl<N: Net> Driver<N> {
         match output {
             Output::Send { conn, command } => self.conns.send(conn, command),
             Output::Event(event) => self.front.event(&mut self.engine, now, event),
-            Output::Dial { conn, to } => match &mut self.resolver {
-                Some(resolver) => resolver.dial(conn, to, &mut self.dialler, &mut self.engine, &mut self.conns, now),
-                None => {
-                    let target = Target { conn, address: &to, broker: &to };
-                    self.dialler.dial(&target, &mut self.conns, &mut self.engine, now);
-                }
-            },
+            Output::Dial { conn, to } => self.dial(conn, to, now),
             Output::Hangup(conn) => {
                 if let Some(resolver) = &mut self.resolver {
                     resolver.hang_up(conn);
                 }
+                self.password.iter_mut().for_each(|password| password.hang_up(conn));
                 self.conns.hang_up(conn, self.engine.has_stopped());
             }
             Output::Datagram { to, payload } => {
@@ -354,11 +378,11 @@ impl<N: Net> Driver<N> {
             }
             Output::Wait(deadline) => {
                 self.deadline = deadline.into_iter().chain(self.front.next_timer()).min();
-                if let Some(resolver) = &self.resolver {
+                if let Some(resolver) = self.resolver.as_ref().filter(|_| self.can_log_in()) {
                     self.deadline = self.deadline.into_iter().chain(resolver.deadline()).min();
                 }
                 if let Some(password) = &self.password {
-                    self.deadline = self.deadline.into_iter().chain(password.deadline()).min();
+                    self.deadline = self.deadline.into_iter().chain([password.deadline()]).min();
                 }
                 return false;
             }

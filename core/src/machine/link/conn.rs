@@ -48,7 +48,7 @@ pub(crate) enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "std"), allow(dead_code, reason = "only the driver reports stages"))]
 pub(crate) enum DialStage {
-    /// The host name is being looked up. This time does not count towards `Timing::connect`.
+    /// The host name or the first credentials are being looked up. This time does not count towards `Timing::connect`.
     Resolving,
     Connecting,
     /// The TCP connection is open and uses TLS.

@@ -5,4 +5,5 @@ mod fixtures;
 mod resets;
 mod resolvers;
 mod tls;
+mod tokens;
 mod urls;

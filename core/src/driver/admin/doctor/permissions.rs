@@ -69,10 +69,13 @@ pub(super) struct Access {
     prefixes: Vec<(Purpose, &'static str)>,
 }
 
-/// The ACL user of all brokers. `None` if their URLs name different users.
+/// The ACL user of all brokers. `None` if their URLs name different users, or a callback names the user.
 pub(in crate::driver::admin) fn configured_user(options: &Options) -> Option<String> {
     let config = options.config();
     let fleet = config.credentials.as_ref();
+    if fleet.is_none() && options.settings().connection.credentials.is_some() {
+        return None;
+    }
     let own = |broker| options.settings().access.get(broker).cloned().unwrap_or_default().credentials(fleet);
     let logins = config.brokers.iter().map(own).chain(options.finds_brokers().then(|| fleet.cloned()));
     let user = |name: Option<&str>| String::from(name.filter(|name| !name.is_empty()).unwrap_or("default"));

@@ -1,0 +1,81 @@
+//! The [`Options`] for credentials that change.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::sync::Arc;
+use core::error::Error;
+use core::fmt;
+use core::panic::AssertUnwindSafe;
+use core::pin::Pin;
+use core::time::Duration;
+use std::path::PathBuf;
+
+use super::Options;
+use crate::config::Credentials;
+
+impl Options {
+    /// Reads the fleet's password from a file, in place of [`Config::credentials`](crate::config::Config::credentials).
+    /// `user` is empty for `requirepass`.
+    ///
+    /// The file is in UTF-8, or in UTF-16 with a byte order mark. Final line ends and blank lines are ignored. The driver
+    /// reads the file every second and before each dial, and [renews](crate::Engine::set_credentials) the open connections
+    /// when the password changes. While the file is missing or empty, the previous password stays in use.
+    pub fn password_file(mut self, user: impl Into<String>, path: impl Into<PathBuf>) -> Self {
+        self.settings.connection.credentials = Some(CredentialsSource::File { user: user.into(), path: path.into() });
+        self
+    }
+
+    /// Gets the fleet's credentials from `callback`, in place of a fixed password or a [file](Self::password_file). Use it
+    /// for short-lived tokens.
+    ///
+    /// The driver calls it before the first dial, then at intervals of `every` (from a second to a day), and
+    /// [renews](crate::Engine::set_credentials) the open connections when the result changes. Choose an interval well below
+    /// the time for which a returned token stays valid. The future runs in the driver's task, so it must not block.
+    ///
+    /// A call that fails, panics or takes more than 15 s is reported as `password_reload_failed`, and the previous
+    /// credentials stay in use. After that, or after a broker's refusal, the next call follows within 1 to 16 s.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use flota_core::{config::Credentials, options::Options};
+    /// # async fn token_from_provider() -> std::io::Result<String> { Ok("token".into()) }
+    /// let options = Options::from_url("rediss://cache.example.com")?.credentials_from(Duration::from_secs(60), || async {
+    ///     Ok(Credentials { user: "app".into(), password: token_from_provider().await? })
+    /// });
+    /// # Ok::<(), flota_core::config::ConfigError>(())
+    /// ```
+    pub fn credentials_from<F>(mut self, every: Duration, callback: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Credentials, Box<dyn Error + Send + Sync>>> + Send + 'static,
+    {
+        let callback = Callback(Arc::new(AssertUnwindSafe(Box::new(move || Box::pin(callback())))));
+        self.settings.connection.credentials = Some(CredentialsSource::Callback { callback, every });
+        self
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum CredentialsSource {
+    File { user: String, path: PathBuf },
+    Callback { callback: Callback, every: Duration },
+}
+
+pub(crate) type PendingCredentials =
+    Pin<Box<dyn Future<Output = Result<Credentials, Box<dyn Error + Send + Sync>>> + Send>>;
+
+#[derive(Clone)]
+pub(crate) struct Callback(Arc<AssertUnwindSafe<Box<dyn Fn() -> PendingCredentials + Send + Sync>>>);
+
+impl Callback {
+    /// The application's code runs only when the future is polled.
+    pub(crate) fn call(&self) -> PendingCredentials {
+        let callback = self.0.clone();
+        Box::pin(async move { (callback.0)().await })
+    }
+}
+
+impl fmt::Debug for Callback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}

@@ -32,6 +32,7 @@ mod groups;
 #[cfg(feature = "http")]
 mod http;
 mod input;
+mod java;
 mod jobs;
 #[cfg(target_os = "linux")]
 mod limits;

@@ -161,3 +161,18 @@ fn a_missing_or_unfit_key_is_reported() {
         assert_eq!(flota(&[&server], &[&["consume", "-g", "g"], args].concat()).code(), 2, "{args:?}");
     }
 }
+
+#[test]
+fn a_named_field_is_the_body_on_every_attempt() {
+    require_redis!();
+    let server = Redis::start();
+    server.ask(&["XADD", KEY, "*", "other", "x"]);
+    server.ask(&["EVAL", r"return redis.call('XADD', KEYS[1], '*', 'n', 1, 'payload', '\255\0\34')", "1", KEY]);
+    let args = ["consume", "--stream", KEY, "-g", "workers", "--body-field", "payload", "--idle", "30", "--max", "2"];
+    let said = flota(&[&server], &[&args[..], &["--max-deliveries", "2", "--exec", "od -An -tx1; false"]].concat());
+    assert_eq!(said.text().split_whitespace().collect::<String>(), "ff0022ff0022", "{said:?}");
+    assert!(said.err.contains(r#"lacks the body field "payload""#), "{said:?}");
+    flota(&[&server], &["dlq", "replay", TOPIC, "--all"]).succeeded();
+    assert_eq!(bodies(&consume(&[&server], 2, &[])), [r#"{"n":"1","payload":{"base64":"/wAi"}}"#, r#"{"other":"x"}"#]);
+    assert_eq!(flota(&[&server], &["consume", "t", "-g", "g", "--body-field", "payload"]).code(), 2);
+}

@@ -101,7 +101,7 @@ fn assert_found(build: fn(u64) -> Apps, text: &str) {
 /// Asserts that some seed fails with `text` if the product has a bug.
 #[cfg(feature = "mutants")]
 #[track_caller]
-fn assert_caught(mutant: flota_core::mutant::Mutant, build: fn(u64) -> Apps, text: &str) {
+pub(super) fn assert_caught(mutant: flota_core::mutant::Mutant, build: fn(u64) -> Apps, text: &str) {
     let with_bug = move |mut options: flota_core::options::Options| {
         options.config_mut().mutant = Some(mutant);
         options

@@ -9,6 +9,7 @@ mod debounce;
 mod determinism;
 mod faults;
 mod history;
+mod java;
 mod reports;
 mod time;
 

@@ -1,4 +1,26 @@
 //! Encodes the call of `scripts/tick.lua` and parses its reply.
+//!
+//! Its `KEYS` are the state, the owners, the members, the ranks and the topic's meta key. Times are in milliseconds.
+//!
+//! | `ARGV` | Meaning |
+//! | --- | --- |
+//! | 1, 2, 3 | The member, its rank, and the time to live. |
+//! | 4 | The mode: `join` (register only), `run`, `leave` (leave the ranking but keep the listed partitions) or `gone` (the final tick). |
+//! | 5 | The generation that the member is in step with, or 0. |
+//! | 6 | The server's run id, or empty if it is unknown. |
+//! | 7 | The newest token that the member has seen. |
+//! | 8 | The partition count to use if the meta key has none. |
+//! | 9 | The maximum number of partitions to grant in this tick. |
+//! | 10 | The start time of the server process. |
+//! | 11 | How many milliseconds of writes the server's append-only file can have lost, or -1 if there is no such bound. |
+//! | 12 | The sequence number of the tick. |
+//! | 13… | A count n, then n pairs of partition and token: all leases that the member holds. An unlisted lease is released. |
+//!
+//! | Reply | Meaning |
+//! | --- | --- |
+//! | `{stale}` | No effect: a later tick of this member ran first. |
+//! | `{same, now, gen}` | Renewed, without changes. |
+//! | `{full, now, gen, fence, partitions, share, members, grace left, more, {partition, token, …}}` | The full state, with all of the member's leases. `gen` is 0 if the next tick must request the full state again. `more` is 1 if the member is due more partitions than one tick may grant. |
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -34,12 +56,6 @@ pub(super) struct Request<'a> {
 
 impl Request<'_> {
     /// Builds the script call.
-    ///
-    /// KEYS: 1 state, 2 owners, 3 members, 4 rank, 5 topic metadata.
-    ///
-    /// ARGV: 1 member, 2 rank score, 3 TTL in ms, 4 mode, 5 known generation, 6 run id, 7 newest token, 8 partition
-    /// count, 9 maximum grants, 10 server start time in ms, 11 ms of writes that a crash can lose or -1, 12 sequence
-    /// number, 13 n, then n pairs of partition and token.
     pub(super) fn eval(self) -> Eval {
         let unknown = Contact { run: "".into(), started_ms: 0, log_lost_ms: None };
         let contact = self.contact.unwrap_or(&unknown);

@@ -315,7 +315,17 @@ pub fn is_of_topic(key: &str, topic: &str) -> bool {
     // Only the start of a pattern counts, so that the keys of newer releases and of other clients are included.
     let mut owned = FAMILIES.iter().filter(|(_, owner, _)| matches!(owner, Owner::Topic | Owner::Group));
     let rest = owned.find_map(|(pattern, ..)| key.strip_prefix(pattern.split_once('T')?.0)?.strip_prefix(topic));
-    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':')) || java_owner(key) == Some(topic)
+}
+
+/// The topic of a separate payload, of their index or of a waiting retry, in the Java layout.
+fn java_owner(key: &str) -> Option<&str> {
+    match key.strip_prefix("streaming:mq:")?.split(':').collect::<alloc::vec::Vec<_>>()[..] {
+        ["payload", topic, "p", _, _] | ["payload", "dlq", topic, "p", _, _] => Some(topic),
+        ["payload", "idx", topic] | ["payload", "idx", "dlq", topic] => Some(topic),
+        ["retry", "item", topic, id] => MessageId::parse(id).map(|_| topic),
+        _ => None,
+    }
 }
 
 /// The common prefix of a group's [`once`] keys.

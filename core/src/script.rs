@@ -202,7 +202,7 @@ impl Script {
             Self::Rejoin => include_str!("scripts/rejoin.lua"),
             Self::Release => concat!(include_str!("scripts/lib/turn_record.lua"), include_str!("scripts/release.lua")),
             Self::Renew => include_str!("scripts/renew.lua"),
-            Self::Replay => include_str!("scripts/replay.lua"),
+            Self::Replay => concat!(include_str!("scripts/lib/payload.lua"), include_str!("scripts/replay.lua")),
             Self::Retry => concat!(
                 include_str!("scripts/lib/fold.lua"),
                 include_str!("scripts/lib/namespace.lua"),
@@ -269,7 +269,7 @@ impl Script {
             Self::Rejoin => "e3326db96eb6c52be1e4424e69fe27c300c8b862",
             Self::Release => "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
-            Self::Replay => "974060357d22e77ffeab087fc7a699aed73a07e5",
+            Self::Replay => "a139ce94b90fa5cde6bf70516cd1d90d34d0c98e",
             Self::Retry => "e12ef9c27fe9def759f6bae909bfe22ac56e93e9",
             Self::Schedule => "881e18f35bd4e748319c54f822f56891bfac3162",
             Self::Skip => "80de084a1698a9741e09af094dfe2814a8af8174",
@@ -277,7 +277,7 @@ impl Script {
             Self::Tail => "5676994c293ad0058782b202f44a10b567a08828",
             Self::Take => "e2f04105cbee56f2974f397d87a5e39443492ef2",
             Self::Tick => "5efbde9c3f44355041ebe09b1b391a2e1ae596fb",
-            Self::Trim => "5f4155e0d2c98eb165292f9e731365cfdb15c192",
+            Self::Trim => "fa2d04fe14700371e46ae47182985f9438ae1911",
             Self::Waits => "7eb5a3710af8d4fc31f5419e35e5f0d83a909666",
         }
     }

@@ -92,6 +92,7 @@ fn a_drain_moves_the_payloads_of_entries_and_dead_letters() {
         writer(&old).send(10, &payload(10));
         writer(&old).dead_letter(20, &payload(20), 0);
         flota(&[&old, &new], &format!("drain {} --move", old.address())).succeeded();
+        assert_eq!(old.count(&["ZCARD", "shop:streaming:mq:payload:ts"]), 0);
         flota(&[&new], "dlq replay t --all").succeeded();
         assert_eq!(consume(&new, 2, "-g g"), [10, 20]);
     }
@@ -108,4 +109,24 @@ fn a_replay_leaves_and_names_an_entry_in_another_codec() {
     assert!(said.code() == 1 && said.err.contains(&format!("entry {binary} stays")), "{said:?}");
     assert_eq!(["dlq", "p:3"].map(|stream| server.count(&["XLEN", &format!("shop:stream:topic:t:{stream}")])), [1, 1]);
     assert_eq!(consume(&server, 2, "-g g"), [3, 4]);
+}
+
+#[test]
+fn a_payload_outlives_its_entry_if_a_dead_letter_has_no_copy() {
+    require_redis!();
+    let (server, key) = (Redis::start(), "shop:streaming:mq:payload:t:p:0:0");
+    writer(&server).send(0, &payload(0));
+    writer(&server).send(17, &payload(17));
+    server.ask(&["RENAME", key, "unreadable"]);
+    assert_eq!(consume(&server, 1, "-g g"), [17]);
+    server.ask(&["RENAME", "unreadable", key]);
+    flota(&[&server], "topic retain t --max-len 1 --yes").succeeded();
+    flota(&[&server], "dlq replay t --all").succeeded();
+    assert_eq!(consume(&server, 1, "-g g"), [0]);
+
+    writer(&server).dead_letter(20, &payload(20), 0);
+    flota(&[&server], "dlq drop t --all --yes").succeeded();
+    assert_eq!(server.ask(&["KEYS", "*:payload:*:p:*"]), [key]);
+    flota(&[&server], "topic delete t --yes --force").succeeded();
+    assert_eq!(server.count(&["EXISTS", key, "shop:streaming:mq:payload:idx:t"]), 0);
 }

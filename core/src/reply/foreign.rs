@@ -86,7 +86,7 @@ impl Entries {
             return self.named_body(entry, writer).is_none().then(|| format!("it lacks the body field {name:?}"));
         }
         let key = self.has_empty_text(Some(entry)).then(|| self.payload_key(entry))??;
-        Some(format!("its payload {key:?} is missing, invalid or outside the keys of the topic"))
+        Some(format!("its payload {key:?} is missing, invalid, forbidden by the ACL or outside the keys of the topic"))
     }
 
     /// Whether the payload of any entry is stored under a separate key.

@@ -2,7 +2,7 @@
 -- KEYS: the dead letters, the destination. ARGV: the group or '' for any, the partition, then the ids of dead letters,
 -- and optionally 'run FIRST', from which their new runs are numbered.
 -- Reply: for each dead letter its new entry id, 'gone', or 'other' if it is from another group or partition.
--- A dead letter of the Java layout names neither.
+-- A dead letter of the Java layout names neither. Needs lib/payload.lua.
 local JAVA = { originalTopic = true, partitionId = true, originalMessageId = true }      -- added after `dead-group`
 redis.call('XDEL', KEYS[1], '0-0')                  -- a write that memory pressure does not refuse: a replay moves, it does not add
 local out, first = {}, string.match(ARGV[#ARGV], '^run (%d+)$')
@@ -23,6 +23,7 @@ for i = 3, first and #ARGV - 1 or #ARGV do
       if first and has_id and ARGV[1] ~= '' then
         b[#b + 1] = 'dead-replay'; b[#b + 1] = string.format('%.0f', math.max(first + i - 3, sent + 1))
       end
+      if ARGV[1] ~= '' then inline_payload(KEYS[1], b) end
       if origin then b[#b + 1] = 'origin'; b[#b + 1] = origin end
       if ARGV[1] ~= '' and redis.call('EXISTS', KEYS[2]) == 0 then redis.call('XGROUP', 'CREATE', KEYS[2], ARGV[1], '0', 'MKSTREAM') end
       out[#out + 1] = redis.call('XADD', KEYS[2], '*', unpack(b))

@@ -1,33 +1,44 @@
 -- Deletes the separate payloads of the Java layout with their entries. Java would delete one at its first
 -- acknowledgement, but other groups may still need it then. Needs lib/payload.lua.
 
--- Whether Java's index lists a payload of the stream's topic.
+-- Whether Java's index lists a payload of the stream's topic. The copies in a retry stream own no payload.
 local function has_payloads(stream)
-  local prefix, topic = string.match(stream, '^(.-)stream:topic:([^:]+):')
+  local prefix, topic = string.match(stream, '^(.-)stream:topic:([^:]+):[^:]+:?%d*$')
   local index = topic and prefix .. 'streaming:mq:payload:idx:'
   return index and (tonumber(redis.pcall('EXISTS', index .. topic, index .. 'dlq:' .. topic)) or 0) > 0
 end
 
--- The ids and payload keys of the first `count` entries from `from` to `to`.
+-- The ids and payload keys of the first `count` entries from `from` to `to`, and whether the range has ended.
 local function payloads_in(stream, from, to, count)
   local found = {}
-  while count > 0 do
-    local page = redis.call('XRANGE', stream, from, to, 'COUNT', math.min(count, 100))
+  for left = count, 1, -100 do
+    local page = redis.call('XRANGE', stream, from, to, 'COUNT', math.min(left, 100))
     for _, entry in ipairs(page) do
       local key = payload_key(stream, entry[2])
       found[#found + 1], from = key and { id = entry[1], key = key } or nil, '(' .. entry[1]
     end
-    count = #page == 100 and count - 100 or 0
+    if #page < math.min(left, 100) then return found, true end
   end
-  return found
+  return found, false
 end
 
-local function delete_payload(key)
-  local start, owner = string.match(key, '^(.-streaming:mq:payload:)(.-):p:%d')
-  redis.call('PEXPIRE', key, '0') -- a consumer's ACL need not allow DEL or SREM
-  if not start then return end
-  redis.pcall('SREM', start .. 'idx:' .. owner, key)
-  redis.pcall('ZREM', start .. 'ts', key)
+-- Deletes the payloads of deleted entries. A dead letter still needs a payload that its consumer could not read, so
+-- all of them stay if there are too many dead letters to check.
+local function delete_payloads(stream, payloads)
+  if #payloads == 0 then return end
+  local dlq, is_needed = string.gsub(stream, ':p:%d+$', ':dlq'), {}
+  local letters, has_ended = {}, true
+  if dlq ~= stream then letters, has_ended = payloads_in(dlq, string.match(payloads[1].id, '^%d+'), '+', 1000) end
+  for _, letter in ipairs(letters) do is_needed[letter.key] = true end
+  for _, payload in ipairs(has_ended and payloads or {}) do
+    local start, owner = string.match(payload.key, '^(.-streaming:mq:payload:)(.-):p:%d')
+    -- A dead letter owns only a payload that Java has stored for it.
+    if start and not is_needed[payload.key] and (dlq ~= stream or string.find(owner, ':')) then
+      redis.pcall('PEXPIRE', payload.key, '0') -- a consumer's ACL need not allow DEL or SREM
+      redis.pcall('SREM', start .. 'idx:' .. owner, payload.key)
+      redis.pcall('ZREM', start .. 'ts', payload.key)
+    end
+  end
 end
 
 -- XTRIM with the arguments `MINID ~ ID LIMIT COUNT` or `MAXLEN LENGTH`.
@@ -37,16 +48,21 @@ local function xtrim(stream, ...)
   local payloads = strategy == 'MINID' and payloads_in(stream, '-', min_id, limit)
     or payloads_in(stream, '-', '+', redis.call('XLEN', stream) - length)
   local deleted = redis.call('XTRIM', stream, ...)
-  for _, payload in ipairs(payloads) do
-    if redis.call('XRANGE', stream, payload.id, payload.id)[1] then break end
-    delete_payload(payload.key)
+  for i = #payloads, 1, -1 do
+    if not redis.call('XRANGE', stream, payloads[i].id, payloads[i].id)[1] then break end
+    payloads[i] = nil
   end
+  delete_payloads(stream, payloads)
   return deleted
 end
 
+-- XDEL of these ids, the oldest first.
 local function xdel(stream, ids)
+  local payloads = {}
   for _, id in ipairs(has_payloads(stream) and ids or {}) do
-    for _, payload in ipairs(payloads_in(stream, id, id, 1)) do delete_payload(payload.key) end
+    payloads[#payloads + 1] = payloads_in(stream, id, id, 1)[1]
   end
-  return redis.call('XDEL', stream, unpack(ids))
+  local deleted = redis.call('XDEL', stream, unpack(ids))
+  delete_payloads(stream, payloads)
+  return deleted
 end

@@ -10,12 +10,18 @@ use bytes::Bytes;
 use super::Broker;
 use super::item::Item;
 use crate::command::Arg;
+use crate::driver::admin::dead::DELETE_ENTRIES;
 use crate::driver::admin::{PAGE, PAGE_BYTES, lua, on, parse, word};
 use crate::driver::client::Error;
 use crate::key::{self, Bucket, Key};
 use crate::reply::{Entries, Reply, StreamId, View};
 use crate::script::Script;
 
+const REMOVE_BACKLOG: &str = concat!(
+    include_str!("../../../scripts/lib/payload.lua"),
+    include_str!("../../../scripts/lib/payload_trim.lua"),
+    include_str!("../scripts/remove_backlog.lua")
+);
 /// Messages due sooner than this are left to running consumers, which may be moving them already.
 pub(in crate::driver::admin) const MARGIN_MS: u32 = 5_000;
 
@@ -171,10 +177,10 @@ impl Container<'_> {
         let command = match self {
             Self::Shared { partition, groups, deletes } => {
                 let head = [word(u8::from(deletes)), word(groups.len())].into_iter().chain(groups.iter().map(word));
-                lua(include_str!("../scripts/remove_backlog.lua"), &[partition.stream()], head.chain(ids))
+                lua(REMOVE_BACKLOG, &[partition.stream()], head.chain(ids))
             }
             Self::Backlog { from, group, .. } => on("XACK", from, [word(group)].into_iter().chain(ids)),
-            Self::Dead(topic) => on("XDEL", &key::dead_letters(topic), ids),
+            Self::Dead(topic) => lua(DELETE_ENTRIES, &[key::dead_letters(topic)], ids),
             Self::Bucket { partition, group, .. } => {
                 let args = [word(partition.number)].into_iter().chain(ids).map(Arg::Bytes).collect();
                 return source.eval(Script::Cancel, &keys_of(partition.bucket(group)), args, parse::any).await;

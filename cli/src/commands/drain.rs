@@ -299,7 +299,8 @@ fn stuck(args: &DrainArgs, address: &Endpoint, now: &Drained, is_capped: bool) -
             "start workers for these groups, or remove unused ones with XGROUP DESTROY; --cancel returns the broker to service",
         );
     }
-    failure.hint("start consumers for these messages, or run the command again with --move; --cancel returns the broker to service")
+    let or_move = if args.moves { "" } else { ", or run the command again with --move" };
+    failure.hint(format!("start consumers for these messages{or_move}; --cancel returns the broker to service"))
 }
 
 fn print_left(now: &Drained) -> Result<(), Failure> {
@@ -328,6 +329,9 @@ fn why(left: &Left) -> &'static str {
         _ if is_adopted(left) => "no active consumer, and an adopted stream is not moved",
         LeftKind::Backlog => "the group is paused or has no active consumer",
         LeftKind::Unclaimed => "the topic has no group",
+        LeftKind::Retries if left.group.is_none() => {
+            "retries of Java's redis-streaming, which only its consumers deliver"
+        }
         LeftKind::Retries | LeftKind::Scheduled => "not due soon, or no active consumer",
         LeftKind::Queue => "the queue has no active consumer",
         LeftKind::Dead => "dead letters stay until they are replayed, dropped or moved",

@@ -99,6 +99,15 @@ fn a_drain_moves_the_payloads_of_entries_and_dead_letters() {
 }
 
 #[test]
+fn a_broker_is_not_empty_while_java_retries_wait() {
+    require_redis!();
+    let (old, new) = (Redis::start(), Redis::start());
+    old.ask(&["ZADD", "shop:streaming:mq:retry:t", "1", "shop:streaming:mq:retry:item:t:1"]);
+    let said = flota(&[&old, &new], &format!("drain {} --move", old.address()));
+    assert!(said.code() == 1 && said.text().contains("only its consumers deliver"), "{said:?}");
+}
+
+#[test]
 fn a_replay_leaves_and_names_an_entry_in_another_codec() {
     require_redis!();
     let server = Redis::start();

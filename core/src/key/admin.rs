@@ -7,6 +7,8 @@ use alloc::vec::Vec;
 use super::families::{FAMILIES, Owner};
 use super::{APART, Key};
 
+/// With a topic's name, the sorted set of the retries that the Java library redis-streaming has yet to deliver.
+pub(crate) const JAVA_RETRIES: &str = "streaming:mq:retry:";
 /// A `SCAN` pattern for the partitions, retry streams and dead letters of all topics.
 pub(crate) const TOPIC_STREAMS: &str = "stream:topic:*";
 /// A `SCAN` pattern for all [`once`](super::once) keys.

@@ -466,6 +466,7 @@ impl Drain {
                 add(None, LeftKind::Scheduled, waiting, is_read && soon);
             }
         }
+        add(None, LeftKind::Retries, found.java_retries, false);
         add(None, LeftKind::Dead, found.dead, false);
         for (partition, length) in &found.retained {
             let report = partitions.iter().find(|report| report.partition == *partition);

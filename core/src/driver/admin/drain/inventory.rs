@@ -8,7 +8,7 @@ use super::queues::Queues;
 use super::walk::{Keys, Records};
 use super::{Broker, Drain, SILENT_MS};
 use crate::driver::admin::namespaces::Namespaces;
-use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word};
+use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::name::{is_name, parse_reader_name};
@@ -39,6 +39,8 @@ pub(super) struct Topic {
     pub(super) retained: BTreeMap<u32, u64>,
     pub(super) has_scheduled: bool,
     pub(super) dead: u64,
+    /// Only the Java library can deliver these, so they are not moved.
+    pub(super) java_retries: u64,
     /// Groups with an active read connection. Before Redis 7.2 an empty read does not reset a consumer's idle time.
     pub(super) connected: BTreeSet<String>,
 }
@@ -121,6 +123,9 @@ async fn topics(
             topics.entry(name.into()).or_default().has_scheduled = true;
         } else if let Some((name, partition)) = parse_retry_bucket(set) {
             topics.entry(name.into()).or_default().unfinished.insert(partition);
+        } else if let Some(name) = set.strip_prefix(key::JAVA_RETRIES).filter(|name| is_name(name)) {
+            let waiting = broker.read(words(["ZCARD", set]), parse::number).await?;
+            topics.entry(name.into()).or_default().java_retries = waiting;
         }
     }
     // Retries without their partition belong to no group.

@@ -38,7 +38,7 @@ pub(crate) enum DlqCommand {
         ("Show those that failed with a timeout", "flota dlq show orders --reason timeout"),
     ]))]
     Show(DlqIdArgs),
-    /// Deliver dead letters again to the groups that failed to process them
+    /// Deliver dead letters again to the groups that failed to process them, or to every group if they name none
     ///
     /// Each message returns to its original partition, and its delivery count restarts. Other groups do not receive it
     /// again. Each message is requeued and removed from the dead letters atomically, so an interrupted replay loses nothing

@@ -79,7 +79,11 @@ pub(super) fn check(
         let share =
             if times as u64 >= dead { String::new() } else { format!(" for {times} of the last {}", newest.len()) };
         let (age, group, reason) = (duration(age_ms), text::name(&sample.group), text::quoted(&sample.reason));
-        message = format!("{message}, the newest from {age} ago; group {group} gave the reason {reason}{share}");
+        let cause = match sample.group.as_str() {
+            "" => "another program wrote them without a group, so a replay reaches every group".into(),
+            _ => format!("group {group} gave the reason {reason}{share}"),
+        };
+        message = format!("{message}, the newest from {age} ago; {cause}");
     }
     let [list, replay, drop] = [("dlq list", &[][..]), ("dlq replay", &["--all"]), ("dlq drop", &["--all"])]
         .map(|(subcommand, flags)| commands.flota(subcommand, &[&topic.name], flags));

@@ -1,6 +1,7 @@
 //! `flota consume`: prints the messages of a topic, or runs a handler for each.
 
 mod acks;
+mod body_field;
 mod handler;
 mod topics;
 mod worker;

@@ -176,3 +176,14 @@ fn a_named_field_is_the_body_on_every_attempt() {
     assert_eq!(bodies(&consume(&[&server], 2, &[])), [r#"{"n":"1","payload":{"base64":"/wAi"}}"#, r#"{"other":"x"}"#]);
     assert_eq!(flota(&[&server], &["consume", "t", "-g", "g", "--body-field", "payload"]).code(), 2);
 }
+
+#[test]
+fn a_misspelt_body_field_consumes_nothing() {
+    require_redis!();
+    let server = Redis::start();
+    (0..10).for_each(|number| drop(add(&server, number)));
+    let said =
+        flota(&[&server], &["consume", "--stream", KEY, "-g", "workers", "--body-field", "Payload", "--idle", "1"]);
+    assert!(said.code() == 2 && said.err.contains(r#""payload""#), "{said:?}");
+    assert_eq!(consume(&[&server], 10, &[]).len(), 10);
+}

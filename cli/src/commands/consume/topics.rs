@@ -88,7 +88,7 @@ async fn open(fleet: &Fleet, topic: &str, args: &ConsumeArgs) -> Result<Topic, F
     }
     let stream = fleet.client.stream(&key);
     Ok(match args.body_field.as_ref().filter(|_| topic == args.source.topic()) {
-        Some(name) => stream.body_field(name),
+        Some(name) => super::body_field::check(&fleet.client, topic, name).await.map(|()| stream.body_field(name))?,
         None => stream,
     })
 }

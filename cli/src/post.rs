@@ -117,7 +117,8 @@ impl Post {
             limit: RESULT_BYTES,
             hold: HOLD_MESSAGE,
         };
-        match self.deliver(&delivery, || hash((job.id(), job.body()))).await {
+        let message = || hash((job.id(), job.body()));
+        match self.deliver(&delivery, message).await {
             Ok(response) => {
                 let verdict = response.verdict();
                 if self.has_results && verdict == Verdict::Done {
@@ -126,7 +127,10 @@ impl Post {
                 }
                 (verdict, Some(response.status()))
             }
-            Err(Unanswered::Failed(reason)) => (Verdict::Retry(reason), None),
+            Err(Unanswered::Failed(reason)) => match self.losses().backoff(message(), job.attempt()) {
+                Some(delay) => (Verdict::RetryAfter(reason, delay), None),
+                None => (Verdict::Retry(reason), None),
+            },
             Err(Unanswered::Exhausted(reason)) => (Verdict::Reject(reason), None),
             Err(Unanswered::Released) if self.stop.is_requested() => (Verdict::Unfinished, None),
             Err(Unanswered::Released) => (Verdict::Release, None),

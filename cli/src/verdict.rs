@@ -10,6 +10,8 @@ pub(crate) enum Verdict {
     Reject(String),
     /// The attempt has failed, for this reason.
     Retry(String),
+    /// Like `Retry`, with this delay in place of the backoff. The message has attempts left.
+    RetryAfter(String, Duration),
     /// This worker cannot handle any message, for this reason.
     Pause(String),
     /// Return the message without using an attempt.

@@ -16,6 +16,8 @@ const REMEMBERED: usize = 4_096;
 const SUSPECT_AFTER: u32 = 2;
 /// The losses that use no attempt if the whole application went down.
 const FREE_RESTARTS: u32 = 4;
+/// The range of the client's backoff.
+const BACKOFF: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(300)];
 /// How long a crash during a suspect's request shows that further messages may cause one.
 const RIVALRY: Duration = Duration::from_secs(600);
 
@@ -110,6 +112,15 @@ impl Losses {
         let excused = excused + u32::from(is_free && !went_down);
         self.records.push_back(Record { message, losses: losses.saturating_add(1), excused, has_crashed });
         if is_free { Consequence::Repeat } else { Consequence::UseAttempt }
+    }
+
+    /// The delay after a failed attempt, if earlier losses have shortened the message's remaining attempts. It is the backoff
+    /// of as many attempts as there were requests, so that the message outlasts the same outage as one that gets errors.
+    pub(super) fn backoff(&self, message: u64, attempt: u32) -> Option<Duration> {
+        let record = self.records.iter().find(|record| record.message == message && record.excused > 0)?;
+        let doublings = attempt.saturating_add(record.excused - 1);
+        (attempt < self.max_deliveries)
+            .then(|| BACKOFF[0].saturating_mul(2_u32.saturating_pow(doublings)).min(BACKOFF[1]))
     }
 
     pub(super) fn on_response(&mut self, message: u64) {

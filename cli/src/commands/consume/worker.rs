@@ -266,6 +266,10 @@ impl Shared {
                 tracing::warn!(code = "handler_failed", "{if_retried}");
                 job.retry(reason)
             }
+            Verdict::RetryAfter(reason, delay) => {
+                tracing::warn!(code = "handler_failed", "{id} will be retried: {reason}");
+                job.retry_after(reason, delay)
+            }
             Verdict::Pause(reason) => job.release_and_pause(reason),
             Verdict::Release => job.release(),
             Verdict::Requeue => job.snooze(Duration::ZERO),

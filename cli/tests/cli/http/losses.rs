@@ -80,3 +80,13 @@ fn a_repeat_waits_for_the_rate_limits() {
         assert!(arrivals.iter().nth(2).unwrap() - start >= Duration::from_millis(1_900), "{flags:?}");
     }
 }
+
+#[test]
+fn a_message_outlasts_ten_seconds_of_lost_requests() {
+    require_redis!();
+    let (redis, first) = (Redis::start(), std::sync::OnceLock::new());
+    let is_over = move || first.get_or_init(Instant::now).elapsed() > Duration::from_secs(10);
+    let app = Application::start(move |_, _| if is_over() { respond("200 OK") } else { Action::Close });
+    send(&redis, "pay\n");
+    consume(&redis, &app.url(), &[]).until(|line| line["status"] == 200);
+}

@@ -22,6 +22,7 @@ const DURATION_BYTES: usize = 200;
 const UNIX_TIME: Duration = Duration::from_secs(1_000_000_000);
 
 const MISSPELT: &str = "headers such as X-Flota-Delay or Flota_Delay are ignored; write Flota-Delay";
+const JSON_AS_TEXT: &str = "JSON is labelled as text, as by fetch; send Content-Type: application/json";
 const JSON_AS_FORM: &str = "JSON is labelled as a form, as by curl -d; send Content-Type: application/json";
 const NOT_A_DURATION: &str = "a delay or expiry of over 31 years looks like a Unix time; give the seconds from now";
 const TRACE_SHORTENED: &str = "the trace context of a batch was shortened to 512 bytes, because each message stores it";
@@ -54,10 +55,10 @@ impl Item {
                 item.warnings.push(MISSPELT);
             }
         }
-        if item.body.starts_with(b"{")
-            && http.get("content-type").is_some_and(|it| it == "application/x-www-form-urlencoded")
-        {
-            item.warnings.push(JSON_AS_FORM);
+        match http.get("content-type").filter(|_| item.body.starts_with(b"{")).map(|it| it.as_bytes()) {
+            Some(b"application/x-www-form-urlencoded") => item.warnings.push(JSON_AS_FORM),
+            Some(b"text/plain;charset=UTF-8") => item.warnings.push(JSON_AS_TEXT),
+            _ => {}
         }
         Ok(item)
     }

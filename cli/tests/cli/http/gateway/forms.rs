@@ -75,7 +75,9 @@ fn likely_mistakes_are_accepted_with_a_warning_that_is_logged_once() {
     }
     let form = gateway.post("/topics/t", &["Content-Type: application/x-www-form-urlencoded"], b"{}");
     assert!(form.header("flota-warning").unwrap().contains("as a form"));
-    assert_eq!(stored(&redis), 4);
+    let text = gateway.post("/topics/t", &["Content-Type: text/plain;charset=UTF-8"], b"{}");
+    assert!(text.header("flota-warning").unwrap().contains("as text"));
+    assert_eq!(stored(&redis), 5);
     gateway.process.signal("TERM");
-    assert_eq!(gateway.process.ended().succeeded().err.matches("http_mismatch").count(), 3);
+    assert_eq!(gateway.process.ended().succeeded().err.matches("http_mismatch").count(), 4);
 }

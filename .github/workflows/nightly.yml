@@ -21,7 +21,7 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - tools kafka broadcast timing stall
+          - tools java kafka broadcast timing stall
           - tools image kubernetes announcer http outbox bench readme
           - features combinations costs mutants loom memory
           - fuzz

@@ -1,5 +1,7 @@
 //! Time bounds for recovery after all faults have ended.
 
+use flota_core::script::Script;
+
 use super::{Calls, Chore, Consume, Errand, Exclusive, Fate, Fault, HOLD_MS, Plan, Trouble, Work};
 
 /// The time after [`Plan::heal_at_ms`] from which every call must get a reply, in milliseconds. It allows for evicted
@@ -45,13 +47,23 @@ impl Plan {
         sum + self.sharing_ms(retries) + self.holding_ms() + self.calling_ms() + self.operating_ms() + 30_000
     }
 
-    /// The time to write all messages through one send buffer. A full buffer empties when its slowest segment arrives, and it can
-    /// hold so many segments that several have a latency spike.
+    /// The time to write all messages and scripts through one send buffer. A full buffer empties when its slowest segment
+    /// arrives, and it can hold so many segments that several have a latency spike.
     fn transfer_ms(&self) -> u64 {
         let network = &self.network;
         let bytes: u64 = self.work.iter().map(|work| u64::from(work.bytes) + COMMAND_BYTES).sum();
         let spikes_us = if network.spike > 0 { 3 * network.spike_us } else { 0 };
-        bytes / network.send_buffer.max(1) * (network.latency_us + 3 * network.jitter_us + spikes_us) / 1_000
+        (bytes + self.script_bytes()) / network.send_buffer.max(1)
+            * (network.latency_us + 3 * network.jitter_us + spikes_us)
+            / 1_000
+    }
+
+    /// A process that a message has crashed sends the text of a consumer's scripts again after its restart.
+    fn script_bytes(&self) -> u64 {
+        let scripts = [Script::Ensure, Script::Due, Script::Claim, Script::Trim, Script::Retry, Script::Dead];
+        let crashes = |work: &Work| if let Fate::Crash(times) = work.fate { u32::from(times) } else { 0 };
+        let restarts: u64 = self.work.iter().map(|work| u64::from(crashes(work).min(self.knobs.max_deliveries))).sum();
+        restarts * scripts.iter().map(|script| script.text().len() as u64).sum::<u64>()
     }
 
     /// What operators add to that: after a restart they do everything again.

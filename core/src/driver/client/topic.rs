@@ -107,7 +107,7 @@ impl Topic {
     }
 
     /// Names the field that is the body in the entries of an [existing stream](Client::stream). Handlers get its bytes
-    /// unchanged, and [`Job::fields`](super::Job::fields) still has all fields. Default: a JSON object of all fields.
+    /// unchanged, and [`Job::fields`](crate::driver::Job::fields) still has all fields. Default: a JSON object of all fields.
     ///
     /// An entry without the field becomes a dead letter, with the warning `body_unreadable`. Retries and dead letters keep
     /// all fields. In a topic, this applies to the entries that have no field `payload`.

@@ -11,6 +11,7 @@ pub(crate) enum Verdict {
     /// The attempt has failed, for this reason.
     Retry(String),
     /// Like `Retry`, with this delay in place of the backoff. The message has attempts left.
+    #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only --post chooses a delay"))]
     RetryAfter(String, Duration),
     /// This worker cannot handle any message, for this reason.
     Pause(String),

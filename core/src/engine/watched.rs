@@ -106,6 +106,7 @@ impl Watched {
         self.after()
     }
 
+    #[cfg(test)]
     pub(super) fn credentials(&mut self, credentials: crate::config::Credentials) -> Vec<Output> {
         self.engine.set_credentials(self.now, Some(credentials.into()));
         self.after()

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use flota_tokio::op::{OpError, RejectReason};
 use flota_tokio::output::UnreadyReason;
 use flota_tokio::{BrokerId, BrokerInfo, Client, Listener, Tls};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
@@ -237,10 +236,10 @@ fn check_available(fleet: &[BrokerInfo]) -> Result<(), Error> {
 }
 
 fn convert(error: flota_tokio::Error) -> Error {
-    use flota_tokio::Error::{Op, Rejected};
-    let kind = match &error {
-        Rejected(RejectReason::BodyTooLarge(_)) => ErrorKind::TooLarge,
-        Rejected(RejectReason::BacklogFull) | Op(OpError::NotSent(_) | OpError::Ambiguous(_)) => ErrorKind::Unavailable,
+    use flota_tokio::ErrorKind::{Overloaded, TooLarge};
+    let kind = match error.kind() {
+        TooLarge => ErrorKind::TooLarge,
+        kind if kind == Overloaded || kind.is_outage() => ErrorKind::Unavailable,
         _ => ErrorKind::Refused,
     };
     Error::new(kind, error)

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use flota_core::op::NotSent;
-use flota_tokio::{CallError, Error, Payload};
+use flota_tokio::{CallError, Error, ErrorKind, Payload};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -86,14 +86,14 @@ fn print(reply: &Payload, args: &CallArgs) -> Result<(), Failure> {
 fn failure(error: &Error, args: &CallArgs) -> Failure {
     let service = &args.service;
     let message = format!("cannot call {service}: {error}");
-    match error {
-        Error::Call(CallError::Timeout(_)) => {
+    match error.kind() {
+        ErrorKind::NoAnswer => {
             let serve = suggest::command("serve", &[service]);
             Failure::new("no_answer", message)
                 .hint(format!("check that a server is running ({serve} with --exec or --post), or increase --timeout"))
         }
-        Error::Call(CallError::Failed(_)) => Failure::new("failed", message),
-        Error::ServiceName(_) => Failure::usage(message),
+        ErrorKind::Failed => Failure::new("failed", message),
+        ErrorKind::InvalidName => Failure::usage(message),
         _ => Failure::new("call", message),
     }
 }

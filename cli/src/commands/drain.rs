@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use flota_core::driver::on_stop::explain;
 use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Error, Left, LeftKind};
 use flota_core::key::adopted_stream;
-use flota_core::op::{OpError, RejectReason};
 use flota_tokio::Endpoint;
 use serde::Serialize;
 
@@ -156,7 +155,8 @@ async fn patiently<T, F: Future<Output = Result<T, Error>>>(drain: &Drain, step:
     loop {
         match step().await {
             Err(error)
-                if is_outage(&error) && failing_since.is_none_or(|since: Instant| since.elapsed() < PATIENCE) =>
+                if error.kind().is_outage()
+                    && failing_since.is_none_or(|since: Instant| since.elapsed() < PATIENCE) =>
             {
                 failing_since.get_or_insert_with(|| {
                     let error = explain(&error, &drain.address());
@@ -167,17 +167,6 @@ async fn patiently<T, F: Future<Output = Result<T, Error>>>(drain: &Drain, step:
             }
             result => return result,
         }
-    }
-}
-
-fn is_outage(error: &Error) -> bool {
-    use flota_core::reply::ErrorClass::{Busy, Loading, MasterDown, NoReplicas, ReadOnly};
-    match error {
-        Error::Op(OpError::Refused(refused)) => {
-            matches!(refused.error.class(), Busy | Loading | MasterDown | NoReplicas | ReadOnly)
-        }
-        Error::Op(OpError::Ambiguous(_) | OpError::NotSent(_)) | Error::Rejected(RejectReason::NotReady) => true,
-        other => matches!(other, Error::NoSuchBroker(_) | Error::LastBroker(_)),
     }
 }
 

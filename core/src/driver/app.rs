@@ -25,9 +25,9 @@ pub mod listed {
         Stopped, Stopper, Subscription, Topic, Worker,
     };
     pub use crate::driver::{Cancellation, InvalidSetting, JobStatus, Limit, Pool, Recurring, Schedule, TrackedState};
+    pub use crate::driver::{ErrorKind, RecurringRun, Stopping, WorkerTask};
     #[cfg(feature = "lists")]
     pub use crate::driver::{List, Mail, Mails};
-    pub use crate::driver::{RecurringRun, Stopping, WorkerTask};
     pub use crate::id::BrokerId;
     pub use crate::op::{Order, Policy, Retention, Retry, Settled, Start, Stored, Verdict};
     pub use crate::options::{Options, Propagator};

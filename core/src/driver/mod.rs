@@ -53,6 +53,7 @@ pub use alarm::{Alarm, Timer};
 #[doc(hidden)]
 pub use client::activity::Activity;
 pub use client::broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
+pub use client::error_kind::ErrorKind;
 pub use client::group::{Group, Subscription};
 pub use client::job::{Job, Receipt};
 #[cfg(feature = "serde")]

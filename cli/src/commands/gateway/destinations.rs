@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use flota_core::op::{NotSent, OpError, RejectReason};
 use flota_core::topic::TopicSpec;
-use flota_tokio::{Broadcast, CallError, Client, Error, Payload, Stored, Topic};
+use flota_tokio::{Broadcast, Client, Error, ErrorKind, Payload, Stored, Topic};
 use futures_util::future::{Either, join_all};
 use hyper::StatusCode;
 
@@ -161,22 +160,22 @@ fn envelope_bytes(request: &Payload) -> usize {
 
 /// 503 promises that nothing was stored, so every outcome that is not known to be so is 504.
 fn refusal(error: Error) -> Refusal {
-    let (status, code) = match &error {
-        Error::Op(OpError::NotSent(NotSent::NoBroker)) | Error::Call(CallError::NotSent(NotSent::NoBroker)) => {
+    let (status, code) = match error.kind() {
+        ErrorKind::NoBroker => {
             return Refusal::unavailable(
                 "not_sent",
                 "not sent: no broker could take it in time; see the gateway's log",
             );
         }
-        Error::Rejected(RejectReason::BodyTooLarge(_)) => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
-        Error::Rejected(RejectReason::BacklogFull) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
-        Error::Rejected(RejectReason::Stopping)
-        | Error::Op(OpError::NotSent(_) | OpError::Refused(_) | OpError::Partitions(_))
-        | Error::Call(CallError::NotSent(_) | CallError::Refused(_)) => (StatusCode::SERVICE_UNAVAILABLE, "not_sent"),
-        Error::Name(_) | Error::ServiceName(_) | Error::Rejected(_) => (StatusCode::BAD_REQUEST, "bad_request"),
-        Error::Call(CallError::Failed(_) | CallError::Unreadable(_)) => (StatusCode::BAD_GATEWAY, "failed"),
-        Error::Call(CallError::Timeout(_)) => (StatusCode::GATEWAY_TIMEOUT, "no_answer"),
-        _ => (StatusCode::GATEWAY_TIMEOUT, "ambiguous"),
+        ErrorKind::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
+        ErrorKind::Overloaded => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+        ErrorKind::InvalidName | ErrorKind::InvalidInput => (StatusCode::BAD_REQUEST, "bad_request"),
+        ErrorKind::Failed | ErrorKind::InvalidReply if matches!(error, Error::Call(_)) => {
+            (StatusCode::BAD_GATEWAY, "failed")
+        }
+        ErrorKind::NoAnswer => (StatusCode::GATEWAY_TIMEOUT, "no_answer"),
+        _ if error.may_have_taken_effect() => (StatusCode::GATEWAY_TIMEOUT, "ambiguous"),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "not_sent"),
     };
     Refusal::new(status, code, error.to_string())
 }

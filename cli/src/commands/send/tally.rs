@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flota_core::id::BrokerId;
-use flota_core::op::{NotSent, OpError, RejectReason, Stored};
-use flota_core::reply::ErrorClass;
-use flota_tokio::{Error, SendReport};
+use flota_core::op::{OpError, RejectReason, Stored};
+use flota_tokio::{Error, ErrorKind, SendReport};
 use serde::Serialize;
 
 use super::bodies::Place;
@@ -106,13 +105,13 @@ impl Tally {
         self.failed += messages;
         self.note_missing(first);
         // Unless the message itself is at fault, the following lines would fail too.
-        self.stopped |= !matches!(error, Error::Rejected(_) | Error::Encode(_));
-        if matches!(error, Error::Op(OpError::Ambiguous(_))) {
+        self.stopped |= !matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::TooLarge);
+        if error.may_have_taken_effect() {
             self.ambiguous = true;
             self.maybe_stored += messages;
         }
-        self.out_of_memory |= matches!(error, Error::Op(OpError::Refused(why)) if why.error.class() == ErrorClass::Oom);
-        if *error == Error::Op(OpError::NotSent(NotSent::NoBroker)) {
+        self.out_of_memory |= error.kind() == ErrorKind::OutOfMemory;
+        if error.kind() == ErrorKind::NoBroker {
             let startup = if self.sent == 0 { self.startup } else { Duration::ZERO };
             self.no_broker.get_or_insert_with(|| startup + first.taken.elapsed());
         } else {

@@ -16,13 +16,14 @@ use super::roster::Roster;
 use super::{Admin, Broker};
 use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
+use crate::driver::ErrorKind;
 use crate::driver::certificates::Certificates;
 use crate::driver::client::{BrokerInfo, Error};
 use crate::driver::controls::DISCOVERY;
 use crate::driver::message::Message;
 use crate::id::BrokerId;
 use crate::mutant::Mutant;
-use crate::op::{OpError, RejectReason};
+use crate::op::OpError;
 use crate::options::Options;
 use crate::reply::ErrorClass;
 use crate::send::NotSent;
@@ -298,14 +299,11 @@ impl Scope {
     }
 }
 
-/// Whether an error concerns the whole broker rather than one command.
+/// Whether a command has failed because its broker is out of service, and not because the whole fleet is.
 pub(super) fn is_outage(error: &Error) -> bool {
-    use ErrorClass::{Busy, Loading, MasterDown, Misconf, NoReplicas, ReadOnly};
-    match error {
-        Error::Op(OpError::Ambiguous(_) | OpError::NotSent(NotSent::NotReady))
-        | Error::Rejected(RejectReason::NotReady) => true,
-        _ => matches!(refusal(error), Some(Busy | Loading | MasterDown | Misconf | NoReplicas | ReadOnly)),
-    }
+    matches!(error, Error::Op(_) | Error::Rejected(_))
+        && error.kind().is_outage()
+        && error.kind() != ErrorKind::NoBroker
 }
 
 /// The class of the server's error reply, if the error is one.

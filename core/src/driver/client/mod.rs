@@ -3,6 +3,7 @@
 pub(super) mod activity;
 mod announcer;
 pub(super) mod broadcast;
+pub(super) mod error_kind;
 pub(super) mod group;
 pub(super) mod job;
 #[cfg(feature = "serde")]
@@ -469,7 +470,7 @@ pub struct CloseReport {
     pub failed: u64,
 }
 
-/// The error of a client operation.
+/// The error of a client operation. [`kind`](Self::kind) classifies it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
     /// The topic or channel name is invalid. Nothing was sent.

@@ -44,7 +44,7 @@ pub mod listed {
 #[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod unlisted {
     // These appear only in return types.
-    pub use crate::driver::{Answering, Batches, Each, Spawned};
+    pub use crate::driver::{Answering, Batches, Cooperative, Each, Spawned};
     #[cfg(feature = "serde")]
     pub use crate::driver::{AnsweringJson, Typed};
 

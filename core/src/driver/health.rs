@@ -82,8 +82,8 @@ impl Health {
     /// `consumer_stuck` is reported for:
     ///
     /// - a runner (`run`, `serve`, `flota serve`) that was not polled for its handler timeout plus 5 s;
-    /// - a runner whose handlers have their own threads, if a handler has timed out and has not returned after a second
-    ///   timeout plus 5 s;
+    /// - a runner whose handlers are cooperative or have their own threads, if a handler has timed out and has not
+    ///   returned after a second timeout plus 5 s;
     /// - a loop over a subscription, or `flota pop`, that leaves a message waiting for `Options::max_poll_interval`;
     /// - `flota consume`, if it leaves a message waiting for `--handler-timeout` plus 3 s, as when its output is not
     ///   read.

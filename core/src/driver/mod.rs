@@ -62,7 +62,7 @@ pub use client::json::{AnsweringJson, CallJsonError, Typed};
 pub use client::list::{List, Mail, Mails};
 pub use client::readiness::NoBrokerReady;
 pub use client::resends::SendReport;
-pub use client::run::{Batch, Batches, Each, InvalidRate, Run, Spawned, Stopper, Stopping};
+pub use client::run::{Batch, Batches, Cooperative, Each, InvalidRate, Run, Spawned, Stopper, Stopping};
 pub use client::sends::Sends;
 pub use client::service::{Answering, IntoAnswer, Request, Service};
 pub use client::topic::Topic;

@@ -45,6 +45,7 @@ use crate::sync::Arc;
 /// | a handler for JSON values | `run_json` (feature `serde`) |
 /// | a handler that computes or blocks | [`run_blocking`](Self::run_blocking), or `run_blocking_json` |
 /// | an async handler in its own task | [`run_on`](Self::run_on) |
+/// | a handler that must not be dropped | [`run_cooperative`](Self::run_cooperative) |
 /// | a handler for batches | [`run_batch`](Self::run_batch) |
 /// | your own loop | [`subscribe`](Self::subscribe) |
 ///

@@ -5,6 +5,7 @@
 
 mod batch;
 pub(crate) mod capacity;
+pub(super) mod cooperative;
 mod handlers;
 pub(crate) mod rate;
 pub(super) mod spawned;
@@ -37,6 +38,7 @@ use handlers::{Handlers, Ids};
 use rate::{Pacer, update_prefetch};
 
 pub use batch::{Batch, Batches};
+pub use cooperative::Cooperative;
 pub use rate::InvalidRate;
 pub use spawned::Spawned;
 pub use stop::{Stopper, Stopping};

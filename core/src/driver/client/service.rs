@@ -12,7 +12,7 @@ use super::group::Plan;
 use super::job::{Job, Origin, Receipt};
 use super::run::capacity::{Bounds, Handlers};
 use super::run::spawned::on_threads;
-use super::run::{Each, Run, Spawned};
+use super::run::{Cooperative, Each, Run, Spawned, Stopping, cooperative};
 use super::verdict::failed;
 use super::{Client, Error};
 use crate::call::{self, Answer, Ask, BadServiceName, CallError, Content, Failed, Payload, Serve, envelope};
@@ -231,6 +231,23 @@ impl Service {
         let accepts_binary = self.accepts_binary;
         on_threads(self.plan(|handlers| handlers.for_threads(&self.client)), move |job| {
             Request::admit(job, accepts_binary).map_or_else(not_text, |request| handler(request).into_answer())
+        })
+    }
+
+    /// Like [`serve`](Self::serve), for a handler that is asked to stop instead of being dropped; see
+    /// [`Group::run_cooperative`](crate::driver::Group::run_cooperative).
+    #[allow(clippy::type_complexity, reason = "an alias cannot name the closure")]
+    pub fn serve_cooperative<H, F>(
+        &self,
+        mut handler: H,
+    ) -> Run<Each<impl FnMut(Job) -> Cooperative<Answering<F>> + use<H, F>>, Cooperative<Answering<F>>>
+    where
+        H: FnMut(Request, Stopping) -> F,
+        F: Future<Output: IntoAnswer>,
+    {
+        let accepts_binary = self.accepts_binary;
+        cooperative::runner(self.plan(Handlers::for_run), move |job, stopping| {
+            Answering(Request::admit(job, accepts_binary).map(|request| Box::pin(handler(request, stopping))))
         })
     }
 

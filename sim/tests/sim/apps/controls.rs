@@ -1,5 +1,6 @@
 //! The job controls, on virtual time. Each sweep also fails on a planted bug.
 
+mod cooperative;
 mod endings;
 mod life_cycle;
 mod limits;

@@ -46,7 +46,8 @@ impl Stopper {
     }
 }
 
-/// A future that completes when a [`Worker`](crate::driver::Worker) asks one of your tasks to stop.
+/// A future that completes when a [`Worker`](crate::driver::Worker) asks one of your tasks to stop, or a
+/// [cooperative runner](crate::driver::Group::run_cooperative) asks its handler.
 #[derive(Debug)]
 #[must_use = "the worker waits for the task, so the task must end after this future completes"]
 pub struct Stopping(Stopper);

@@ -1,0 +1,245 @@
+//! The client's thread, and the way of a request to it.
+
+use std::collections::HashMap;
+use std::mem;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+
+use bytes::Bytes;
+use flota_tokio::{Client, ConnectError, Error, ErrorKind};
+use futures_util::FutureExt;
+use futures_util::future::{AbortHandle, BoxFuture, abortable};
+use serde::Serialize;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use crate::diagnostics::{Log, capture_warnings};
+use crate::events::{Events, Kind};
+use crate::handlers::{Handlers, Outcome};
+use crate::options::connection::Connection;
+use crate::runners::Runners;
+use crate::sends::Backlog;
+use crate::{Dialect, Failure, Token, closing, lock};
+
+/// This many staged commands go to the thread without a flush, so that the brokers work while the host stages more.
+const BURST: usize = 128;
+
+/// A client on its own thread. Dropping it has the effect of [`exit`](Self::exit).
+///
+/// A method that returns a [`Token`] starts a request, which ends with an [event](Kind) that has this token.
+pub struct Bridge {
+    pub(crate) shared: Arc<Shared>,
+    /// `None` after the exit.
+    thread: Mutex<Option<Thread>>,
+}
+
+struct Thread {
+    staged: Vec<Command>,
+    commands: UnboundedSender<Vec<Command>>,
+    handle: JoinHandle<()>,
+}
+
+enum Command {
+    Spawn(BoxFuture<'static, ()>),
+    Settle(Token, Outcome),
+}
+
+/// The parts that both threads use.
+pub(crate) struct Shared {
+    pub(crate) client: Client,
+    pub(crate) dialect: Dialect,
+    pub(crate) events: Events,
+    pub(crate) handlers: Handlers,
+    pub(crate) runners: Runners,
+    pub(crate) backlog: Backlog,
+    pub(crate) log: Log,
+    abortable: Mutex<HashMap<Token, AbortHandle>>,
+    tokens: AtomicU64,
+}
+
+impl Bridge {
+    /// Checks the options, which override the variables in `env`, and starts the thread. Does not wait for a broker.
+    ///
+    /// The thread calls `wake` when the host should [`take`](Self::take) a batch of events.
+    pub fn connect(
+        dialect: Dialect,
+        options: &str,
+        env: HashMap<String, String>,
+        wake: impl Fn() + Send + 'static,
+    ) -> Result<Self, Failure> {
+        let connection = Connection::read(dialect, options, env)?;
+        let (options, warnings) = capture_warnings(|| connection.options());
+        let options = options.map_err(|error| connection.explain(&error))?;
+        let backlog = Backlog::new(&options.config().limits, connection.pending_bytes());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::system)?;
+        let client = runtime.block_on(flota_tokio::connect_with(options)).map_err(|error| match error {
+            ConnectError::Config(error) => connection.explain(&error),
+            other => Failure::system(dialect.translate(&other.to_string())),
+        })?;
+        let shared = Arc::new(Shared {
+            log: Log::new(&client),
+            client,
+            dialect,
+            events: Events::default(),
+            handlers: Handlers::default(),
+            runners: Runners::default(),
+            backlog,
+            abortable: Mutex::default(),
+            tokens: AtomicU64::new(1),
+        });
+        warnings.iter().for_each(|warning| shared.events.push(Kind::Log, Token(0), warning, b""));
+        let (commands, received) = unbounded_channel();
+        let main = runtime.spawn(serve(Arc::clone(&shared), received, wake));
+        let handle = std::thread::Builder::new().name("flota".into()).spawn(move || {
+            let _ = runtime.block_on(main);
+            // A lookup of a host name may still block.
+            runtime.shutdown_background();
+        });
+        let thread = Thread { staged: Vec::new(), commands, handle: handle.map_err(Failure::system)? };
+        Ok(Self { shared, thread: Mutex::new(Some(thread)) })
+    }
+
+    /// Passes the staged requests and outcomes to the thread. Call it at the end of each turn of the event loop.
+    pub fn flush(&self) {
+        lock(&self.thread).iter_mut().for_each(Thread::flush);
+    }
+
+    /// Returns the oldest batch of [events](crate::events), if there is one.
+    pub fn take(&self) -> Option<Vec<u8>> {
+        self.shared.events.take()
+    }
+
+    /// Reports the end of a handler that has [begun](Self::begin).
+    pub fn settle(&self, handler: Token, outcome: Outcome) {
+        // After the exit, other workers have the message.
+        let _ = self.stage(Command::Settle(handler, outcome));
+    }
+
+    /// Ends a request that only waits for a result. The host must ignore its event, if one still comes.
+    pub fn abort(&self, request: Token) {
+        lock(&self.shared.abortable).remove(&request).iter().for_each(AbortHandle::abort);
+    }
+
+    /// Ends the thread, after [`close`](Self::close) or when the host's process exits. In the second case, it releases the
+    /// messages of running handlers, and blocks for a few seconds if sends are outstanding.
+    ///
+    /// The host then takes the last events, and reports the sends that have failed.
+    pub fn exit(&self) {
+        let Some(mut thread) = lock(&self.thread).take() else { return };
+        thread.flush();
+        drop(thread.commands);
+        let _ = thread.handle.join();
+    }
+
+    pub(crate) fn request<T: Serialize + 'static, F>(
+        &self,
+        work: impl FnOnce(Arc<Shared>) -> F,
+    ) -> Result<Token, Failure>
+    where
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
+        self.request_as(self.shared.token(), work(Arc::clone(&self.shared)))
+    }
+
+    pub(crate) fn request_as<T: Serialize + 'static>(
+        &self,
+        token: Token,
+        work: impl Future<Output = Result<T, Failure>> + Send + 'static,
+    ) -> Result<Token, Failure> {
+        let work = work.map(|result| Ok((result?, Bytes::new())));
+        self.stage(Command::Spawn(Box::pin(answer(Arc::clone(&self.shared), token, work))))?;
+        Ok(token)
+    }
+
+    /// Starts a request that the host can [abort](Self::abort), and whose result has a body.
+    pub(crate) fn query<T: Serialize + 'static, F>(&self, work: impl FnOnce(Arc<Shared>) -> F) -> Result<Token, Failure>
+    where
+        F: Future<Output = Result<(T, Bytes), Failure>> + Send + 'static,
+    {
+        let (shared, token) = (Arc::clone(&self.shared), self.shared.token());
+        let (task, handle) = abortable(answer(Arc::clone(&shared), token, work(Arc::clone(&shared))));
+        let task = task.map(move |_| drop(lock(&shared.abortable).remove(&token)));
+        // The lock keeps the task from ending before its handle is stored.
+        let mut abortable = lock(&self.shared.abortable);
+        self.stage(Command::Spawn(Box::pin(task)))?;
+        abortable.insert(token, handle);
+        Ok(token)
+    }
+
+    fn stage(&self, command: Command) -> Result<(), Failure> {
+        let mut thread = lock(&self.thread);
+        let thread = thread.as_mut().ok_or_else(|| Failure::new(ErrorKind::Closed, "the client is closed"))?;
+        thread.staged.push(command);
+        if thread.staged.len() >= BURST {
+            thread.flush();
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Bridge {
+    fn drop(&mut self) {
+        self.exit();
+    }
+}
+
+impl Thread {
+    fn flush(&mut self) {
+        if !self.staged.is_empty() {
+            // The receiver lives as long as this sender.
+            let _ = self.commands.send(mem::take(&mut self.staged));
+        }
+    }
+}
+
+impl Shared {
+    pub(crate) fn token(&self) -> Token {
+        Token(self.tokens.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Converts an error of the client. One for a lack of brokers also says what is wrong with the first of them.
+    pub(crate) fn failure(&self, error: &Error) -> Failure {
+        let mut message = error.to_string();
+        if error.kind() == ErrorKind::NoBroker {
+            let fleet = self.client.fleet();
+            match fleet.iter().find_map(|broker| Some((&broker.address, broker.unready.as_ref()?))) {
+                Some((address, why)) if why.detail.is_empty() => message += &format!("; {address}: {}", why.reason),
+                Some((address, why)) => message += &format!("; {address}: {}", why.detail),
+                None if fleet.is_empty() => message += "; none was found, so check the addresses or FLOTA_BROKERS",
+                None => message += "; the client's health gives the cause",
+            }
+        }
+        Failure::of(error, self.dialect.translate(&message))
+    }
+}
+
+async fn serve(shared: Arc<Shared>, mut commands: UnboundedReceiver<Vec<Command>>, wake: impl Fn() + Send + 'static) {
+    let (announcer, logger) = (Arc::clone(&shared), Arc::clone(&shared));
+    tokio::spawn(async move { announcer.events.announce(wake).await });
+    tokio::spawn(async move { logger.log.forward(&logger.events, logger.dialect).await });
+    while let Some(commands) = commands.recv().await {
+        for command in commands {
+            match command {
+                // A runtime with one thread starts its tasks in order, so sends keep theirs.
+                Command::Spawn(task) => drop(tokio::spawn(task)),
+                Command::Settle(handler, outcome) => shared.handlers.settle(handler, outcome),
+            }
+        }
+    }
+    closing::exit(&shared).await;
+}
+
+/// Not an `async fn`, whose future would hold `work` twice.
+fn answer<T: Serialize + 'static>(
+    shared: Arc<Shared>,
+    token: Token,
+    work: impl Future<Output = Result<(T, Bytes), Failure>>,
+) -> impl Future<Output = ()> {
+    AssertUnwindSafe(work).catch_unwind().map(move |result| {
+        match result.unwrap_or_else(|payload| Err(Failure::panicked(&*payload))) {
+            Ok((value, body)) => shared.events.push(Kind::Resolved, token, value, &body),
+            Err(failure) => shared.events.push(Kind::Rejected, token, failure, b""),
+        }
+    })
+}

@@ -1,0 +1,68 @@
+//! Calling and serving a service.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use flota_tokio::{ErrorKind, IntoAnswer, Payload, Request, Stopping, Verdict, call};
+
+use crate::bridge::Shared;
+use crate::handlers::{BLOCKED, Offer, Outcome};
+use crate::options::{Fields, consuming, sending};
+use crate::runners::Role;
+use crate::{Bridge, Failure, Token};
+
+/// A service, with the media type of its requests and replies.
+pub struct Service(flota_tokio::Service, &'static str);
+
+impl Bridge {
+    /// Describes a service.
+    pub fn service(&self, name: &str, options: &str) -> Result<Service, Failure> {
+        call::Service::new(name).map_err(|error| Failure::new(ErrorKind::InvalidName, error))?;
+        Fields::read(self.shared.dialect, options, |fields| {
+            let service = self.shared.client.service(name).accept_binary();
+            Ok(Service(consuming::service(fields, service)?, sending::content_type(fields)?))
+        })
+    }
+
+    /// Calls a service. The body of the result is the reply.
+    pub fn call(&self, Service(service, content_type): &Service, body: Bytes, options: &str) -> Result<Token, Failure> {
+        let (timeout, headers) = Fields::read(self.shared.dialect, options, |fields| {
+            Ok((fields.of_host("signal").period("timeout")?, sending::headers(fields)?))
+        })?;
+        let service = timeout.into_iter().fold(service.clone(), flota_tokio::Service::timeout);
+        let request = Payload::new(body).with_content_type(*content_type);
+        let request = headers.into_iter().fold(request, |request, (name, value)| request.with_header(name, value));
+        self.query(async move |shared| match service.call_bytes(request).await {
+            Ok(reply) => Ok(((), reply.into_body())),
+            Err(error) => Err(shared.failure(&error)),
+        })
+    }
+
+    /// Starts a server. The details of a request are its headers.
+    pub fn serve(&self, Service(service, content_type): &Service) -> Result<Token, Failure> {
+        let (shared, runner, content_type) = (Arc::clone(&self.shared), self.shared.token(), *content_type);
+        let run = service
+            .serve_cooperative(move |request, stop| handle(Arc::clone(&shared), runner, content_type, request, stop));
+        self.start(runner, Role::Server, run.stopper(), run)
+    }
+}
+
+async fn handle(shared: Arc<Shared>, runner: Token, content_type: &str, request: Request, stopping: Stopping) -> Reply {
+    let offer = Offer::new(&shared, runner, None, request.headers().collect::<Vec<_>>(), request.bytes());
+    Reply(match offer.outcome(stopping).await {
+        Outcome::Done(body) => Payload::new(body).with_content_type(content_type).into_answer(),
+        Outcome::Blocked => {
+            drop(request.release_and_pause(BLOCKED));
+            Outcome::Blocked.verdict()
+        }
+        outcome => outcome.verdict(),
+    })
+}
+
+struct Reply(Verdict);
+
+impl IntoAnswer for Reply {
+    fn into_answer(self) -> Verdict {
+        self.0
+    }
+}

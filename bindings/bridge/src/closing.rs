@@ -1,0 +1,58 @@
+//! The two ends of a client: the host closes it, or the host's process exits.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use crate::bridge::Shared;
+use crate::options::Fields;
+use crate::runners::Role;
+use crate::{Bridge, Failure, Token};
+
+const CLOSE_GRACE: Duration = Duration::from_secs(10);
+/// With the 3 s that unconfirmed operations get afterwards, this is within the 10 s after which Docker kills a process.
+const EXIT_GRACE: Duration = Duration::from_secs(5);
+
+impl Bridge {
+    /// Stops all runners, finishes the sends, and closes the client. Resolves to the number of unfinished operations.
+    pub fn close(&self, options: &str) -> Result<Token, Failure> {
+        let grace = Fields::read(self.shared.dialect, options, |fields| fields.duration("grace"))?;
+        let grace = grace.unwrap_or(CLOSE_GRACE);
+        self.request(async move |shared| {
+            let begun = Instant::now();
+            // The client would cut a tick short, and refuse the sends that wait for room in its backlog.
+            let prepare = async {
+                shared.runners.stop(|_, role| role == Role::Scheduler).await;
+                shared.backlog.accepted().await;
+            };
+            let _ = timeout(grace, prepare).await;
+            shared.runners.on_close();
+            let report = shared.client.clone().close(grace.saturating_sub(begun.elapsed())).await;
+            finish(&shared).await;
+            report.map(|report| report.failed).map_err(|stopped| shared.failure(&stopped.into()))
+        })
+    }
+}
+
+/// Closes the client without the host's help.
+pub(crate) async fn exit(shared: &Shared) {
+    let stopped = shared.runners.stop(|_, _| true);
+    // The runners must see the stop, and the outcomes that were staged, before their other handlers are given up.
+    tokio::task::yield_now().await;
+    shared.handlers.abandon();
+    let sent = async {
+        shared.backlog.emptied().await;
+        let _ = shared.client.verify_sends().await;
+    };
+    let _ = timeout(EXIT_GRACE, async { tokio::join!(stopped, sent) }).await;
+    let _ = shared.client.clone().close(Duration::ZERO).await;
+    finish(shared).await;
+}
+
+/// Waits for the last events of a client that has stopped.
+async fn finish(shared: &Shared) {
+    shared.handlers.abandon();
+    shared.runners.stop(|_, _| true).await;
+    shared.backlog.emptied().await;
+    shared.log.forward(&shared.events, shared.dialect).await;
+}

@@ -1,0 +1,107 @@
+//! Diagnostics, health and readiness.
+
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use flota_tokio::diagnostic::Level;
+use flota_tokio::{Client, Diagnostic, Diagnostics, ErrorKind};
+use serde_json::{Value, json};
+use tracing::field::Field;
+use tracing::span::{Attributes, Id, Record};
+
+use crate::events::{Events, Kind};
+use crate::options::Fields;
+use crate::{Bridge, Dialect, Failure, Token, lock};
+
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Bridge {
+    /// Waits for a broker. Fails with the cause for each one after the option `timeout`.
+    pub fn ready(&self, options: &str) -> Result<Token, Failure> {
+        let timeout =
+            Fields::read(self.shared.dialect, options, |fields| fields.of_host("signal").duration("timeout"))?;
+        self.query(async move |shared| match shared.client.ready_within(timeout.unwrap_or(READY_TIMEOUT)).await {
+            Ok(()) => Ok(((), Bytes::new())),
+            Err(error) => Err(Failure::new(ErrorKind::NoBroker, shared.dialect.translate(&error.to_string()))),
+        })
+    }
+
+    /// Resolves to `[status, is live, is ready, diagnostics]`.
+    pub fn health(&self) -> Result<Token, Failure> {
+        self.request(async |shared| {
+            let health = shared.client.health().await;
+            let reasons: Vec<_> = health.reasons().iter().map(|reason| describe(reason, shared.dialect)).collect();
+            Ok((health.status().to_string(), health.is_live(), health.is_ready(), reasons))
+        })
+    }
+}
+
+/// The client's diagnostics, on their way to the host.
+pub(crate) struct Log(tokio::sync::Mutex<Diagnostics>);
+
+impl Log {
+    pub(crate) fn new(client: &Client) -> Self {
+        Self(client.diagnostics().into())
+    }
+
+    /// Forwards diagnostics until the client has stopped. A second call ends after the first.
+    pub(crate) async fn forward(&self, events: &Events, dialect: Dialect) {
+        let mut diagnostics = self.0.lock().await;
+        while let Some(diagnostic) = diagnostics.next().await {
+            events.push(Kind::Log, Token(0), describe(&diagnostic, dialect), b"");
+        }
+    }
+}
+
+fn describe(diagnostic: &Diagnostic, dialect: Dialect) -> Value {
+    let level = match diagnostic.level() {
+        Level::Warn => "warn",
+        Level::Error => "error",
+        _ => "info",
+    };
+    let mut value =
+        json!({ "level": level, "code": diagnostic.code(), "message": dialect.translate(&diagnostic.to_string()) });
+    if let Some(broker) = diagnostic.broker() {
+        value["broker"] = broker.to_string().into();
+    }
+    value
+}
+
+pub(crate) fn warning(code: &str, message: &str) -> Value {
+    json!({ "level": "warn", "code": code, "message": message })
+}
+
+/// Returns the warnings that `action` logs. The settings are read before a client exists, so they have only `tracing`.
+pub(crate) fn capture_warnings<T>(action: impl FnOnce() -> T) -> (T, Vec<Value>) {
+    let captured = Arc::new(Captured::default());
+    let result = tracing::subscriber::with_default(Arc::clone(&captured), action);
+    (result, std::mem::take(&mut lock(&captured.0)))
+}
+
+#[derive(Default)]
+struct Captured(Mutex<Vec<Value>>);
+
+impl tracing::Subscriber for Captured {
+    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
+        *metadata.level() <= tracing::Level::WARN
+    }
+
+    fn event(&self, event: &tracing::Event<'_>) {
+        let mut value = warning("setting_ignored", "");
+        event.record(&mut |field: &Field, text: &dyn Debug| {
+            value[field.name()] = format!("{text:?}").trim_matches('"').into();
+        });
+        lock(&self.0).push(value);
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}

@@ -1,0 +1,58 @@
+//! How a host spells names and durations.
+
+/// The client's texts that name Rust items or flags, each with the host's wording and the option that `{}` stands for.
+pub(crate) const PHRASES: [(&str, &str, &str); 18] = [
+    ("; `Client::ready_within` gives the cause", "", ""),
+    (", or its driver task has stopped", ", or has failed", ""),
+    (" (`Admin::cancel`)", "", ""),
+    (" (limits.backlog_ops, limits.backlog_bytes)", "", ""),
+    (" (limits.headers)", "", ""),
+    (" (limits.subscriptions)", "", ""),
+    ("raise Limits::brokers", "use fewer brokers", ""),
+    ("limits.body_bytes", "option {}", "body_bytes"),
+    ("`Message::key` or `Topic::send_json_with_key`", "the option {}", "key"),
+    ("`handler_timeout`", "`{}`", "handler_timeout"),
+    ("(--tls-cert, --tls-key)", "(option {})", "tls.cert_file"),
+    ("or --tls-ca", "or the option {}", "tls.ca_file"),
+    ("(--password-file)", "(option {})", "password_file"),
+    ("(--keep for", "(option {} for", "keep"),
+    ("name with --name", "name with the option {}", "name"),
+    ("pass --announce-key-file", "set the option {}", "announce_key_file"),
+    ("widen --allow", "widen the option {}", "allow"),
+    ("address to --bootstrap", "address to the option {}", "bootstrap"),
+];
+
+/// The conventions of a host language.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    /// Names in camel case, and durations in milliseconds.
+    JavaScript,
+}
+
+impl Dialect {
+    /// Spells a name that is given in snake case.
+    pub(crate) fn spell(self, name: &str) -> String {
+        self.letters(name).collect()
+    }
+
+    pub(crate) fn letters(self, name: &str) -> impl Iterator<Item = char> {
+        let mut letters = name.chars();
+        std::iter::from_fn(move || match letters.next()? {
+            '_' => letters.next().map(|letter| letter.to_ascii_uppercase()),
+            letter => Some(letter),
+        })
+    }
+
+    /// The unit of a duration that is a bare number, and how many of them make a second.
+    pub(crate) fn time_unit(self) -> (&'static str, f64) {
+        ("milliseconds", 1_000.0)
+    }
+
+    /// Rewrites a text of the client in the host's terms.
+    pub(crate) fn translate(self, text: &str) -> String {
+        let found = PHRASES.iter().filter(|(phrase, ..)| text.contains(phrase));
+        found.fold(text.into(), |text, (phrase, wording, option)| {
+            text.replace(phrase, &wording.replace("{}", &self.spell(option)))
+        })
+    }
+}

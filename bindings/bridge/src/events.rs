@@ -1,0 +1,81 @@
+//! The queue from the client's thread to the host.
+//!
+//! A batch is one buffer: the bodies of its events, then a JSON array of the events, then the length of that array as four
+//! little-endian bytes. An event is `[kind, token, length of its body, value]`.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+
+use serde::Serialize;
+use tokio::sync::Notify;
+
+use crate::{Token, lock};
+
+/// A batch takes no more events once it has this size, because hosts limit the size of a buffer.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The first element of an event.
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    /// A request has succeeded, or a runner has stopped. The method that returned the token describes the value.
+    Resolved = 0,
+    /// A request or a runner has failed. The value is a [`Failure`](crate::Failure).
+    Rejected = 1,
+    /// The host must call a handler. The value is `[the runner's token, details]`; see [`Bridge::begin`](crate::Bridge::begin).
+    Handle = 2,
+    /// A running handler should stop. The value is `[code, message]`.
+    Interrupt = 3,
+    /// A diagnostic, as an object. It has no token.
+    Log = 4,
+    /// One of the messages that a [listener has asked for](crate::Bridge::read).
+    Item = 5,
+}
+
+#[derive(Default)]
+pub(crate) struct Events {
+    batches: Mutex<VecDeque<Batch>>,
+    filled: Notify,
+}
+
+#[derive(Default)]
+struct Batch {
+    bodies: Vec<u8>,
+    json: Vec<u8>,
+}
+
+impl Events {
+    pub(crate) fn push(&self, kind: Kind, token: Token, value: impl Serialize, body: &[u8]) {
+        let mut batches = lock(&self.batches);
+        if batches.is_empty() {
+            self.filled.notify_one();
+        }
+        if batches.back().is_none_or(|batch| batch.bodies.len() + batch.json.len() >= BATCH_BYTES) {
+            batches.push_back(Batch::default());
+        }
+        let batch = batches.back_mut().expect("a batch with room");
+        batch.json.push(if batch.json.is_empty() { b'[' } else { b',' });
+        serde_json::to_writer(&mut batch.json, &(kind as u8, token.0, body.len(), value)).expect("plain values");
+        batch.bodies.extend_from_slice(body);
+    }
+
+    pub(crate) fn take(&self) -> Option<Vec<u8>> {
+        let mut batches = lock(&self.batches);
+        let Batch { mut bodies, mut json } = batches.pop_front()?;
+        if !batches.is_empty() {
+            self.filled.notify_one();
+        }
+        drop(batches);
+        json.push(b']');
+        json.extend(u32::try_from(json.len()).expect("less than 4 GiB of JSON").to_le_bytes());
+        bodies.extend(json);
+        Some(bodies)
+    }
+
+    /// Calls `wake` for each batch. As a task, this runs after the tasks that are ready, so their events share the batch.
+    pub(crate) async fn announce(&self, wake: impl Fn()) {
+        loop {
+            self.filled.notified().await;
+            wake();
+        }
+    }
+}

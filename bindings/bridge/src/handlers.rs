@@ -1,0 +1,165 @@
+//! The calls of the host's handlers. Each is a future of a runner, which lasts until the host reports an outcome.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use flota_tokio::{Job, Verdict};
+use serde::Serialize;
+use tokio::sync::oneshot;
+
+use crate::bridge::Shared;
+use crate::events::Kind;
+use crate::{Bridge, Token, lock};
+
+/// How a handler has ended.
+#[derive(Debug)]
+pub enum Outcome {
+    /// It returned. The bytes are a job's result, a reply, or the body of a tick.
+    Done(Bytes),
+    /// It failed for this reason, and may have chosen the delay of the retry.
+    Retry(String, Option<Duration>),
+    /// It refused the message for this reason, or could not decode it.
+    Reject(String),
+    /// It postponed its job.
+    Snooze(Duration),
+    /// It will not finish, because its runner or its process is ending.
+    Release {
+        /// Whether it had begun. Its message then uses an attempt, because it may be what ends the process.
+        has_begun: bool,
+    },
+    /// It had not begun at its timeout.
+    Blocked,
+}
+
+impl Outcome {
+    /// The verdict, apart from what only a job or only a request can do.
+    pub(crate) fn verdict(self) -> Verdict {
+        match self {
+            Self::Done(_) => Verdict::Done,
+            Self::Retry(reason, after) => Verdict::Retry { reason: reason.into(), after },
+            Self::Reject(reason) => Verdict::Reject { reason: reason.into() },
+            Self::Release { has_begun } => Verdict::Release { started: has_begun },
+            Self::Snooze(_) | Self::Blocked => Verdict::Release { started: false },
+        }
+    }
+}
+
+/// Why a worker pauses after [`Outcome::Blocked`]. Without the pause, it would fetch the same message again.
+pub(crate) const BLOCKED: &str = "the process was too busy to start a handler within its timeout";
+
+impl Bridge {
+    /// Claims the work of a [`Kind::Handle`] event, directly before the handler is called. If this returns `true`, the host must
+    /// [settle](Self::settle) it. Otherwise it has timed out or its runner is stopping, and another worker gets it.
+    pub fn begin(&self, handler: Token) -> bool {
+        let mut calls = lock(&self.shared.handlers.0);
+        let Some(call) = calls.get_mut(&handler).filter(|call| call.outcome.is_some()) else { return false };
+        call.has_begun = self.shared.runners.takes_work(call.runner);
+        if !call.has_begun {
+            call.release();
+        }
+        call.has_begun
+    }
+
+    /// Sets the progress of a running job. It takes effect without a flush, so also from a handler that never yields.
+    pub fn progress(&self, handler: Token, percent: u8) {
+        if let Some(job) = lock(&self.shared.handlers.0).get(&handler).and_then(|call| call.job.as_ref()) {
+            job.progress(percent);
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Handlers(Mutex<HashMap<Token, Call>>);
+
+struct Call {
+    runner: Token,
+    job: Option<Arc<Job>>,
+    has_begun: bool,
+    /// Taken by the first outcome.
+    outcome: Option<oneshot::Sender<Outcome>>,
+}
+
+impl Call {
+    fn settle(&mut self, outcome: Outcome) {
+        // The receiver is dropped together with this call.
+        let _ = self.outcome.take().map(|sender| sender.send(outcome));
+    }
+
+    fn release(&mut self) {
+        self.settle(Outcome::Release { has_begun: self.has_begun });
+    }
+}
+
+impl Handlers {
+    pub(crate) fn settle(&self, handler: Token, outcome: Outcome) {
+        if let Some(call) = lock(&self.0).get_mut(&handler) {
+            call.settle(outcome);
+        }
+    }
+
+    /// Ends all calls, because the host will report no more outcomes.
+    pub(crate) fn abandon(&self) {
+        lock(&self.0).values_mut().for_each(Call::release);
+    }
+}
+
+/// A call that was offered to the host. Dropping it before its outcome tells the handler to stop.
+pub(crate) struct Offer<'a> {
+    shared: &'a Shared,
+    token: Token,
+    outcome: oneshot::Receiver<Outcome>,
+}
+
+impl<'a> Offer<'a> {
+    pub(crate) fn new(
+        shared: &'a Shared,
+        runner: Token,
+        job: Option<Arc<Job>>,
+        details: impl Serialize,
+        body: &[u8],
+    ) -> Self {
+        let (token, (sender, outcome)) = (shared.token(), oneshot::channel());
+        lock(&shared.handlers.0).insert(token, Call { runner, job, has_begun: false, outcome: Some(sender) });
+        shared.events.push(Kind::Handle, token, (runner.0, details), body);
+        Self { shared, token, outcome }
+    }
+
+    /// Waits for the handler, also after `stopping` has completed.
+    pub(crate) async fn outcome(mut self, stopping: impl Future<Output = ()>) -> Outcome {
+        let outcome = tokio::select! {
+            biased;
+            outcome = &mut self.outcome => outcome,
+            () = stopping => {
+                self.interrupt();
+                (&mut self.outcome).await
+            }
+        };
+        outcome.expect("the sender lives as long as the offer")
+    }
+
+    fn interrupt(&self) {
+        let mut calls = lock(&self.shared.handlers.0);
+        let Some(call) = calls.get_mut(&self.token) else { return };
+        match (call.has_begun, call.job.as_ref().is_some_and(|job| job.is_cancelled())) {
+            (false, true) => call.release(),
+            (false, false) => call.settle(Outcome::Blocked),
+            (true, true) => self.signal("cancelled", "the job was cancelled, or has lost its permit"),
+            (true, false) => self.signal("handler_timeout", "the handler has timed out"),
+        }
+    }
+
+    fn signal(&self, code: &str, message: &str) {
+        self.shared.events.push(Kind::Interrupt, self.token, (code, message), b"");
+    }
+}
+
+impl Drop for Offer<'_> {
+    fn drop(&mut self) {
+        let call = lock(&self.shared.handlers.0).remove(&self.token);
+        if call.is_some_and(|call| call.has_begun && call.outcome.is_some()) {
+            self.signal("stopped", "the worker has stopped, and the grace period is over");
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Consumers and schedulers, and the order in which all runners stop.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use flota_tokio::{Error, ErrorKind, Group, Job, Message, Pool, Stopper, Stopping, Verdict};
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+
+use crate::bridge::Shared;
+use crate::diagnostics::warning;
+use crate::events::Kind;
+use crate::handlers::{BLOCKED, Offer, Outcome};
+use crate::options::{Fields, consuming, sending};
+use crate::{Bridge, Destination, Failure, Token};
+
+/// A recurring job, with the key and the headers of its messages.
+pub struct Recurring(flota_tokio::Recurring, Message);
+
+impl Bridge {
+    /// Describes a consumer of `topic`.
+    pub fn group(&self, topic: &Destination, name: &str, options: &str, pool: Option<&Pool>) -> Result<Group, Failure> {
+        let group = topic.topic()?.group(sending::name(name)?);
+        Fields::read(self.shared.dialect, options, |fields| consuming::group(fields, group, pool))
+    }
+
+    /// Creates handler slots that several groups share.
+    pub fn pool(&self, options: &str) -> Result<Pool, Failure> {
+        Fields::read(self.shared.dialect, options, consuming::pool)
+    }
+
+    /// Starts a consumer. The details of a job are `[id, key, headers, attempt, partition, fence]`.
+    pub fn consume(&self, group: &Group) -> Result<Token, Failure> {
+        let (shared, runner) = (Arc::clone(&self.shared), self.shared.token());
+        let run = group.run_cooperative(move |job, stopping| handle(Arc::clone(&shared), runner, job, stopping));
+        self.start(runner, Role::Consumer, run.stopper(), run)
+    }
+
+    /// Describes a recurring job of `topic`.
+    pub fn recurring(&self, topic: &Destination, name: &str, options: &str) -> Result<Recurring, Failure> {
+        Fields::read(self.shared.dialect, options, |fields| {
+            let message = sending::labels(fields, Message::new(""))?;
+            Ok(Recurring(sending::recurring(fields, topic.topic()?, name)?, message))
+        })
+    }
+
+    /// Starts a scheduler, whose handler returns the body of each tick. The details are its Unix time in milliseconds.
+    pub fn schedule(&self, Recurring(recurring, message): &Recurring) -> Result<Token, Failure> {
+        let (shared, runner, message) = (Arc::clone(&self.shared), self.shared.token(), message.clone());
+        let run = recurring.runner(move |tick| build(Arc::clone(&shared), runner, tick, message.clone()));
+        self.start(runner, Role::Scheduler, run.stopper(), run)
+    }
+
+    /// Stops runners. Servers stop last, because the other handlers may call them.
+    pub fn stop(&self, runners: Vec<Token>) -> Result<Token, Failure> {
+        let others = self.shared.runners.stop(|runner, role| role != Role::Server && runners.contains(&runner));
+        self.request(async move |shared| {
+            others.await;
+            shared.runners.stop(|runner, _| runners.contains(&runner)).await;
+            Ok(())
+        })
+    }
+
+    pub(crate) fn start(
+        &self,
+        token: Token,
+        role: Role,
+        stopper: Stopper,
+        run: impl Future<Output = Result<(), Error>> + Send + 'static,
+    ) -> Result<Token, Failure> {
+        self.shared.runners.0.send_modify(|all| _ = all.insert(token, Runner { role, stopper, state: State::Running }));
+        let registration = Registration(Arc::clone(&self.shared), token);
+        self.request_as(token, async move {
+            let (result, Registration(shared, _)) = (run.await, &registration);
+            match result {
+                Err(error) if error.kind() == ErrorKind::Closed && shared.runners.was_told_to_stop(token) => Ok(()),
+                result => result.map_err(|error| shared.failure(&error)),
+            }
+        })
+    }
+}
+
+async fn handle(shared: Arc<Shared>, runner: Token, job: Job, stopping: Stopping) -> Verdict {
+    let job = Arc::new(job);
+    let fence = job.fence().map(|fence| (&*fence.scope.store, fence.token.to_string()));
+    let key = job.key().map(String::from_utf8_lossy);
+    let details = (job.id(), key, text_headers(job.headers()), job.attempt(), job.partition(), fence);
+    let outcome = Offer::new(&shared, runner, Some(Arc::clone(&job)), details, job.body()).outcome(stopping).await;
+    let job = Arc::into_inner(job).expect("the offer has ended");
+    match &outcome {
+        Outcome::Done(result) if !result.is_empty() => {
+            // The work is done, so a dead letter would invite an operator to repeat it.
+            if let Err(error) = job.set_result(result.clone()) {
+                let message = format!("the job {:?} of {} is done, but {error}", job.id(), job.topic());
+                shared.events.push(Kind::Log, Token(0), warning("result_not_stored", &message), b"");
+            }
+        }
+        Outcome::Snooze(after) => drop(job.snooze(*after)),
+        Outcome::Blocked => drop(job.release_and_pause(BLOCKED)),
+        _ => {}
+    }
+    outcome.verdict()
+}
+
+pub(crate) fn text_headers<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> Vec<(&'a str, Cow<'a, str>)> {
+    headers.map(|(name, value)| (name, String::from_utf8_lossy(value))).collect()
+}
+
+async fn build(shared: Arc<Shared>, runner: Token, tick: SystemTime, message: Message) -> Result<Message, String> {
+    let tick_ms = tick.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    match Offer::new(&shared, runner, None, tick_ms, b"").outcome(pending()).await {
+        Outcome::Done(body) => Ok(Message { body, ..message }),
+        Outcome::Retry(reason, _) | Outcome::Reject(reason) => Err(reason),
+        _ => Err("the client is closing".into()),
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Consumer,
+    Scheduler,
+    Server,
+}
+
+/// The runners that have not ended.
+#[derive(Default)]
+pub(crate) struct Runners(watch::Sender<HashMap<Token, Runner>>);
+
+struct Runner {
+    role: Role,
+    stopper: Stopper,
+    state: State,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Running,
+    /// The client is closing, and ends the runner in its own order.
+    Closing,
+    Stopping,
+}
+
+/// Removes a runner when its task ends, even by a panic.
+struct Registration(Arc<Shared>, Token);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.0.runners.0.send_modify(|all| _ = all.remove(&self.1));
+    }
+}
+
+impl Runners {
+    /// Tells the chosen runners to stop at once, and returns a future for their end.
+    pub(crate) fn stop(&self, is_chosen: impl Fn(Token, Role) -> bool) -> BoxFuture<'static, ()> {
+        let mut chosen = Vec::new();
+        self.0.send_modify(|all| {
+            for (token, runner) in all.iter_mut().filter(|(token, runner)| is_chosen(**token, runner.role)) {
+                runner.state = State::Stopping;
+                runner.stopper.stop();
+                chosen.push(*token);
+            }
+        });
+        let mut changes = self.0.subscribe();
+        Box::pin(async move { drop(changes.wait_for(|all| !chosen.iter().any(|token| all.contains_key(token))).await) })
+    }
+
+    pub(crate) fn on_close(&self) {
+        let close = |runner: &mut Runner| runner.state = State::Closing;
+        self.0.send_modify(|all| all.values_mut().filter(|runner| runner.state == State::Running).for_each(close));
+    }
+
+    /// Whether a handler of this runner may still begin. A scheduler finishes the tick that it has claimed.
+    pub(crate) fn takes_work(&self, runner: Token) -> bool {
+        self.0.borrow().get(&runner).is_some_and(|runner| {
+            matches!(
+                (runner.role, runner.state),
+                (_, State::Running) | (Role::Scheduler, _) | (Role::Server, State::Closing)
+            )
+        })
+    }
+
+    fn was_told_to_stop(&self, runner: Token) -> bool {
+        self.0.borrow().get(&runner).is_some_and(|runner| runner.state != State::Running)
+    }
+}

@@ -1,0 +1,186 @@
+//! Sending to topics and channels, within a limit on the memory of unfinished sends.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use flota_tokio::config::Limits;
+use flota_tokio::topic::TopicSpec;
+use flota_tokio::{Broadcast, ErrorKind, Message, Stored, Topic};
+use serde::{Serialize, Serializer};
+
+use crate::bridge::Shared;
+use crate::options::{Fields, sending};
+use crate::{Bridge, Failure, Token};
+
+/// The memory of an unfinished send apart from its message, here and in the host.
+const OVERHEAD_BYTES: u64 = 1_024;
+const PENDING_BYTES: u64 = 256 << 20;
+/// A closing client polls its backlog, so that sends need not announce their end.
+const POLL: Duration = Duration::from_millis(2);
+
+/// A topic, an existing stream or a broadcast channel.
+pub struct Destination(Arc<Target>);
+
+enum Target {
+    Topic(Topic),
+    Channel(Broadcast),
+}
+
+impl Destination {
+    pub(crate) fn topic(&self) -> Result<&Topic, Failure> {
+        if let Target::Topic(topic) = &*self.0 { Ok(topic) } else { Err(Failure::invalid("expected a topic")) }
+    }
+
+    pub(crate) fn channel(&self) -> Result<&Broadcast, Failure> {
+        if let Target::Channel(channel) = &*self.0 { Ok(channel) } else { Err(Failure::invalid("expected a channel")) }
+    }
+}
+
+impl Bridge {
+    /// Describes a topic.
+    pub fn topic(&self, name: &str, options: &str) -> Result<Destination, Failure> {
+        let topic = self.shared.client.topic(sending::name(name)?);
+        self.destination(options, |fields| sending::topic(fields, topic).map(Target::Topic))
+    }
+
+    /// Describes the existing stream of another program.
+    pub fn stream(&self, key: &str, options: &str) -> Result<Destination, Failure> {
+        TopicSpec::adopted(key).map_err(|error| Failure::new(ErrorKind::InvalidName, error))?;
+        self.destination(options, |fields| sending::stream(fields, self.shared.client.stream(key)).map(Target::Topic))
+    }
+
+    /// Describes a broadcast channel.
+    pub fn channel(&self, name: &str, options: &str) -> Result<Destination, Failure> {
+        let channel = self.shared.client.broadcast(sending::name(name)?);
+        self.destination(options, |fields| sending::channel(fields, channel).map(Target::Channel))
+    }
+
+    /// Sends a message. Resolves to its id.
+    pub fn send(&self, to: &Destination, body: Bytes, options: &str) -> Result<Token, Failure> {
+        let (message, target) = (self.message(to, body, options)?, Arc::clone(&to.0));
+        let room = Room::take(&self.shared, std::iter::once(message.len()))?;
+        self.request_as(self.shared.token(), async move {
+            let result = match &*target {
+                Target::Topic(topic) => topic.send(message).await,
+                Target::Channel(channel) => channel.publish(message).await,
+            };
+            result.map(Sent::Stored).map_err(|error| room.shared.failure(&error))
+        })
+    }
+
+    /// Sends bodies with their options in order, or none if an option is invalid. Resolves to an id or a failure for each.
+    pub fn send_all<'a>(
+        &self,
+        to: &Destination,
+        messages: impl Iterator<Item = (Bytes, &'a str)>,
+    ) -> Result<Token, Failure> {
+        let messages =
+            messages.map(|(body, options)| self.message(to, body, options)).collect::<Result<Vec<_>, _>>()?;
+        let (room, target) = (Room::take(&self.shared, messages.iter().map(Message::len))?, Arc::clone(&to.0));
+        self.request_as(self.shared.token(), async move {
+            let results = match &*target {
+                Target::Topic(topic) => topic.send_all(messages).await,
+                Target::Channel(channel) => channel.publish_all(messages).await,
+            };
+            let failed = |error| Sent::Failed(room.shared.failure(&error));
+            Ok(results.into_iter().map(|result| result.map_or_else(failed, Sent::Stored)).collect::<Vec<_>>())
+        })
+    }
+
+    fn destination(
+        &self,
+        options: &str,
+        read: impl FnOnce(&mut Fields) -> Result<Target, Failure>,
+    ) -> Result<Destination, Failure> {
+        Fields::read(self.shared.dialect, options, |fields| {
+            sending::content_type(fields)?;
+            Ok(Destination(Arc::new(read(fields)?)))
+        })
+    }
+
+    fn message(&self, to: &Destination, body: Bytes, options: &str) -> Result<Message, Failure> {
+        if options.is_empty() {
+            return Ok(Message::new(body));
+        }
+        let read = if matches!(*to.0, Target::Topic(_)) { sending::message } else { sending::labels };
+        Fields::read(self.shared.dialect, options, |fields| read(fields, Message::new(body)))
+    }
+}
+
+enum Sent {
+    Stored(Stored),
+    Failed(Failure),
+}
+
+impl Serialize for Sent {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Stored(stored) => serializer.collect_str(&stored.id),
+            Self::Failed(failure) => failure.serialize(serializer),
+        }
+    }
+}
+
+/// The size of the unfinished sends. The client lets any number wait for room, because a Rust task that waits sends no more.
+/// A host can ignore its promises.
+pub(crate) struct Backlog {
+    bytes: AtomicU64,
+    max_bytes: u64,
+    /// Up to this size, the client has room for every send.
+    accepted_bytes: u64,
+}
+
+impl Backlog {
+    pub(crate) fn new(limits: &Limits, max_bytes: Option<u64>) -> Self {
+        Self {
+            bytes: AtomicU64::new(0),
+            max_bytes: max_bytes.unwrap_or(PENDING_BYTES),
+            accepted_bytes: limits.backlog_bytes.min(u64::from(limits.backlog_ops) * OVERHEAD_BYTES) / 2,
+        }
+    }
+
+    /// Waits until no send waits for room in the client.
+    pub(crate) async fn accepted(&self) {
+        self.shrunk_to(self.accepted_bytes).await;
+    }
+
+    pub(crate) async fn emptied(&self) {
+        self.shrunk_to(0).await;
+    }
+
+    async fn shrunk_to(&self, bytes: u64) {
+        while self.bytes.load(Ordering::Relaxed) > bytes {
+            tokio::time::sleep(POLL).await;
+        }
+    }
+}
+
+/// A request's share of the [`Backlog`].
+struct Room {
+    shared: Arc<Shared>,
+    bytes: u64,
+}
+
+impl Room {
+    /// One request counts as at most half of the limit, so that a large batch fits and leaves room for other senders.
+    fn take(shared: &Arc<Shared>, sizes: impl Iterator<Item = usize>) -> Result<Self, Failure> {
+        let Backlog { bytes: used, max_bytes, .. } = &shared.backlog;
+        if used.load(Ordering::Relaxed) >= *max_bytes {
+            let option = shared.dialect.spell("pending_bytes");
+            let message =
+                format!("not sent: unfinished sends fill {max_bytes} bytes (option {option}); await them first");
+            return Err(Failure::new(ErrorKind::Overloaded, message));
+        }
+        let bytes = sizes.map(|size| size as u64 + OVERHEAD_BYTES).sum::<u64>().min(max_bytes.div_ceil(2));
+        used.fetch_add(bytes, Ordering::Relaxed);
+        Ok(Self { shared: Arc::clone(shared), bytes })
+    }
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        self.shared.backlog.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}

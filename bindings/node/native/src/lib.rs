@@ -1,0 +1,266 @@
+//! The native addon of Flota for Node. It converts between JavaScript values and those of [`flota_bridge`], which documents
+//! the methods. `src/native.ts` declares their types.
+
+#![allow(missing_docs, reason = "each method mirrors one of the bridge")]
+
+pub mod testing;
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use flota_bridge::{
+    Bridge, Bytes, Destination, Dialect, Failure, Group, MessageId, Outcome, Pool, Recurring, Service, Token, Trace,
+};
+use napi::bindgen_prelude::{BufferSlice, Either, External, Function, Uint8ArraySlice};
+use napi::threadsafe_function::ThreadsafeFunctionCallMode;
+use napi::{Env, Error, Result};
+use napi_derive::napi;
+
+type Body<'a> = Either<String, Uint8ArraySlice<'a>>;
+
+#[napi]
+pub struct Client(Bridge);
+
+#[napi]
+impl Client {
+    #[napi(constructor)]
+    pub fn new(options: String, env: HashMap<String, String>, wake: Function<(), ()>) -> Result<Self> {
+        // The package decides when the client keeps the process alive.
+        let wake = wake.build_threadsafe_function::<()>().weak::<true>().build()?;
+        let wake = move || _ = wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
+        guard(|| Bridge::connect(Dialect::JavaScript, &options, env, wake).map(Self))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn flush(&self) {
+        self.0.flush();
+    }
+
+    /// A copy, because V8 frees an external buffer late and slowly.
+    #[napi(catch_unwind)]
+    pub fn take<'a>(&self, env: &'a Env) -> Result<Option<BufferSlice<'a>>> {
+        self.0.take().map(|batch| BufferSlice::copy_from(env, batch)).transpose()
+    }
+
+    #[napi(catch_unwind)]
+    pub fn abort(&self, request: f64) {
+        self.0.abort(token(request));
+    }
+
+    #[napi(catch_unwind)]
+    pub fn exit(&self) {
+        self.0.exit();
+    }
+
+    #[napi]
+    pub fn close(&self, options: String) -> Result<f64> {
+        request(|| self.0.close(&options))
+    }
+
+    #[napi]
+    pub fn ready(&self, options: String) -> Result<f64> {
+        request(|| self.0.ready(&options))
+    }
+
+    #[napi]
+    pub fn health(&self) -> Result<f64> {
+        request(|| self.0.health())
+    }
+
+    #[napi]
+    pub fn topic(&self, name: String, options: String) -> Result<External<Destination>> {
+        handle(|| self.0.topic(&name, &options))
+    }
+
+    #[napi]
+    pub fn stream(&self, key: String, options: String) -> Result<External<Destination>> {
+        handle(|| self.0.stream(&key, &options))
+    }
+
+    #[napi]
+    pub fn channel(&self, name: String, options: String) -> Result<External<Destination>> {
+        handle(|| self.0.channel(&name, &options))
+    }
+
+    #[napi]
+    pub fn service(&self, name: String, options: String) -> Result<External<Service>> {
+        handle(|| self.0.service(&name, &options))
+    }
+
+    #[napi]
+    pub fn pool(&self, options: String) -> Result<External<Pool>> {
+        handle(|| self.0.pool(&options))
+    }
+
+    #[napi]
+    pub fn group(
+        &self,
+        topic: &External<Destination>,
+        name: String,
+        options: String,
+        pool: Option<&External<Pool>>,
+    ) -> Result<External<Group>> {
+        handle(|| self.0.group(topic, &name, &options, pool.map(|pool| &**pool)))
+    }
+
+    #[napi]
+    pub fn recurring(
+        &self,
+        topic: &External<Destination>,
+        name: String,
+        options: String,
+    ) -> Result<External<Recurring>> {
+        handle(|| self.0.recurring(topic, &name, &options))
+    }
+
+    #[napi]
+    pub fn send(&self, to: &External<Destination>, body: Body, options: Option<String>) -> Result<f64> {
+        request(|| self.0.send(to, bytes(body), options.as_deref().unwrap_or_default()))
+    }
+
+    /// `options` has one element for each body, or one for all.
+    #[napi]
+    pub fn send_all(&self, to: &External<Destination>, bodies: Vec<Body>, options: Vec<String>) -> Result<f64> {
+        request(|| self.0.send_all(to, bodies.into_iter().map(bytes).zip(options.iter().map(String::as_str).cycle())))
+    }
+
+    #[napi]
+    pub fn call(&self, service: &External<Service>, body: Body, options: String) -> Result<f64> {
+        request(|| self.0.call(service, bytes(body), &options))
+    }
+
+    #[napi]
+    pub fn status(&self, group: &External<Group>, id: String, wait_options: Option<String>) -> Result<f64> {
+        request(|| self.0.status(group, &id, wait_options.as_deref()))
+    }
+
+    #[napi]
+    pub fn cancel(&self, topic: &External<Destination>, id: String) -> Result<f64> {
+        request(|| self.0.cancel(topic, &id))
+    }
+
+    #[napi]
+    pub fn subscribe(&self, channel: &External<Destination>, listener: &Listener, options: String) -> Result<f64> {
+        request(|| self.0.subscribe(channel, &listener.0, &options))
+    }
+
+    #[napi]
+    pub fn read(&self, listener: &Listener) -> Result<f64> {
+        request(|| self.0.read(&listener.0))
+    }
+
+    #[napi]
+    pub fn consume(&self, group: &External<Group>) -> Result<f64> {
+        request(|| self.0.consume(group))
+    }
+
+    #[napi]
+    pub fn serve(&self, service: &External<Service>) -> Result<f64> {
+        request(|| self.0.serve(service))
+    }
+
+    #[napi]
+    pub fn schedule(&self, recurring: &External<Recurring>) -> Result<f64> {
+        request(|| self.0.schedule(recurring))
+    }
+
+    #[napi]
+    pub fn stop(&self, runners: Vec<f64>) -> Result<f64> {
+        request(|| self.0.stop(runners.into_iter().map(token).collect()))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn begin(&self, handler: f64) -> bool {
+        self.0.begin(token(handler))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn progress(&self, handler: f64, percent: f64) {
+        self.0.progress(token(handler), percent as u8);
+    }
+
+    #[napi(catch_unwind)]
+    pub fn done(&self, handler: f64, body: Option<Body>) {
+        self.0.settle(token(handler), Outcome::Done(body.map(bytes).unwrap_or_default()));
+    }
+
+    #[napi(catch_unwind)]
+    pub fn retry(&self, handler: f64, reason: String, after_ms: Option<f64>) {
+        self.0.settle(token(handler), Outcome::Retry(reason, after_ms.map(duration)));
+    }
+
+    #[napi(catch_unwind)]
+    pub fn reject(&self, handler: f64, reason: String) {
+        self.0.settle(token(handler), Outcome::Reject(reason));
+    }
+
+    #[napi(catch_unwind)]
+    pub fn snooze(&self, handler: f64, after_ms: f64) {
+        self.0.settle(token(handler), Outcome::Snooze(duration(after_ms)));
+    }
+}
+
+#[napi]
+#[derive(Default)]
+pub struct Listener(flota_bridge::Listener);
+
+#[napi]
+impl Listener {
+    #[napi(constructor)]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    #[napi(catch_unwind)]
+    pub fn counters(&self) -> Vec<f64> {
+        self.0.counters().map(|count| count as f64).into()
+    }
+
+    #[napi(catch_unwind)]
+    pub fn close(&self) {
+        self.0.close();
+    }
+}
+
+#[napi]
+pub fn delay_ms(options: String) -> Result<Option<f64>> {
+    guard(|| Ok(Dialect::JavaScript.delay(&options)?.map(|delay| delay.as_millis() as f64)))
+}
+
+#[napi(catch_unwind)]
+pub fn unique_id(name: String) -> String {
+    MessageId::of(name.as_bytes()).to_string()
+}
+
+#[napi(catch_unwind)]
+pub fn is_traceparent(text: String) -> bool {
+    text.parse::<Trace>().is_ok()
+}
+
+/// Turns a failure or a panic into an exception whose message is the failure's JSON.
+fn guard<T>(action: impl FnOnce() -> std::result::Result<T, Failure>) -> Result<T> {
+    Failure::catch(action).map_err(|failure| Error::from_reason(failure.to_json()))
+}
+
+fn request(start: impl FnOnce() -> std::result::Result<Token, Failure>) -> Result<f64> {
+    guard(start).map(|token| token.0 as f64)
+}
+
+fn handle<T: 'static>(create: impl FnOnce() -> std::result::Result<T, Failure>) -> Result<External<T>> {
+    guard(create).map(External::new)
+}
+
+fn token(number: f64) -> Token {
+    Token(number as u64)
+}
+
+fn duration(ms: f64) -> Duration {
+    Duration::from_millis(ms as u64)
+}
+
+fn bytes(body: Body) -> Bytes {
+    match body {
+        Either::A(text) => text.into(),
+        Either::B(bytes) => Bytes::copy_from_slice(&bytes),
+    }
+}

@@ -1,0 +1,148 @@
+// The connection to the bridge: promises for its requests, and the life of its thread.
+
+import { MessageChannel } from 'node:worker_threads';
+
+import { type Failure, type Purpose, toError } from './errors';
+import { decodeEvents, type Event, Kind, NO_BODY } from './events';
+import { Handlers } from './handlers';
+import { type Diagnostic, type Log, toStandardError } from './log';
+import { addon, checked, type NativeClient, type Token } from './native';
+
+// Taken now, so that a test's fake timers do not stop the client.
+const nextTick = process.nextTick.bind(process);
+
+interface Pending {
+  readonly purpose: Purpose;
+  readonly end: (event: Event) => void;
+  readonly items: Event[] | undefined;
+}
+
+export interface RequestOptions {
+  readonly purpose?: Purpose;
+  readonly signal?: AbortSignal | undefined;
+  /** Collects the events that precede the result. */
+  readonly items?: Event[];
+}
+
+export class Client {
+  static readonly #open = new Set<Client>();
+  static readonly #exitAll = (): void => Client.#open.forEach((client) => client.#exit());
+
+  readonly native: NativeClient;
+  readonly handlers: Handlers;
+  readonly #pending = new Map<Token, Pending>();
+  /** Keeps the process alive while a request is pending. */
+  readonly #anchor;
+  #isFlushDue = false;
+
+  constructor(options: string, env: Record<string, string>, readonly log: Log) {
+    this.native = checked(() => new addon.Client(options, env, () => this.#receive()));
+    this.handlers = new Handlers(this.native, () => this.#flushSoon());
+    this.#anchor = new MessageChannel().port1;
+    if (Client.#open.size === 0) process.on('exit', Client.#exitAll);
+    Client.#open.add(this);
+  }
+
+  get isClosed(): boolean {
+    return !Client.#open.has(this);
+  }
+
+  /** Starts a request at once, and returns its result. An error is created here, so that its stack has the caller. */
+  async request<Value>(start: (native: NativeClient) => Token, options?: RequestOptions): Promise<Event<Value>> {
+    const purpose = options?.purpose ?? 'other';
+    const token = checked(() => start(this.native), purpose);
+    if (this.#pending.size === 0) this.#anchor.ref();
+    this.#flushSoon();
+    const ended = new Promise<Event>((end) => this.#pending.set(token, { purpose, end, items: options?.items }));
+    const event = await (options?.signal ? this.#abortable(token, ended, options.signal) : ended);
+    if (event.kind === Kind.Rejected) throw toError(event.value as Failure, purpose);
+    return event as Event<Value>;
+  }
+
+  /** Returns the number of operations that did not finish. Throws at once if an option is wrong. */
+  close(options: string): Promise<number> {
+    const token = checked(() => this.native.close(options));
+    return this.request<number>(() => token).then(({ value }) => value).finally(() => {
+      this.#end().forEach((event) => this.#dispatch(event));
+      for (const token of this.#pending.keys()) this.#abandon(token);
+      this.handlers.abandon();
+    });
+  }
+
+  async #abortable(token: Token, ended: Promise<Event>, signal: AbortSignal): Promise<Event> {
+    const abort = (): void => this.#abandon(token);
+    signal.addEventListener('abort', abort);
+    const event = await ended;
+    signal.removeEventListener('abort', abort);
+    signal.throwIfAborted();
+    return event;
+  }
+
+  #abandon(token: Token): void {
+    this.native.abort(token);
+    this.#dispatch({ kind: Kind.Rejected, token, value: ['closed', 'the client is closed', true], body: NO_BODY });
+  }
+
+  /** A tick runs after all ready promise callbacks, so their requests and outcomes share one wake-up of the thread. */
+  #flushSoon(): void {
+    if (this.#isFlushDue) return;
+    this.#isFlushDue = true;
+    nextTick(() => {
+      this.#isFlushDue = false;
+      this.native.flush();
+    });
+  }
+
+  #receive(): void {
+    const batch = this.native.take();
+    if (batch === null) return;
+    for (const event of decodeEvents(batch)) this.#dispatch(event);
+    this.handlers.startWaiting();
+  }
+
+  #dispatch(event: Event): void {
+    switch (event.kind) {
+      case Kind.Handle:
+        return this.handlers.offer(event);
+      case Kind.Interrupt:
+        return this.handlers.interrupt(event);
+      case Kind.Log:
+        return this.log.report(event.value as Diagnostic);
+      case Kind.Item:
+        return void this.#pending.get(event.token)?.items?.push(event);
+      default:
+        this.#pending.get(event.token)?.end(event);
+        if (this.#pending.delete(event.token) && this.#pending.size === 0) this.#anchor.unref();
+    }
+  }
+
+  /** Ends the thread, and returns its last events. */
+  #end(): Event[] {
+    Client.#open.delete(this);
+    if (Client.#open.size === 0) process.off('exit', Client.#exitAll);
+    this.native.exit();
+    this.#anchor.close();
+    const batches = [];
+    for (let batch; (batch = this.native.take()) !== null; ) batches.push(batch);
+    return batches.flatMap(decodeEvents);
+  }
+
+  /** No promise can report a failed send any more, and a logger may need the event loop, so the exit status reports it. */
+  #exit(): void {
+    const causes: string[] = [];
+    for (const { kind, token, value } of this.#end()) {
+      if (kind === Kind.Log) {
+        const diagnostic = value as Diagnostic;
+        this.log.report(diagnostic);
+        if (diagnostic.code === 'sends_possibly_lost') causes.push(diagnostic.message);
+      } else if (this.#pending.get(token)?.purpose === 'send') {
+        const results = (kind === Kind.Rejected ? [value] : [value].flat()) as (string | Failure)[];
+        for (const result of results) if (typeof result !== 'string') causes.push(result[1]);
+      }
+    }
+    if (causes.length === 0) return;
+    const message = `${causes.length} send(s) failed while the process was exiting, the first with: ${causes[0]}`;
+    toStandardError({ level: 'error', code: 'sends_failed_at_exit', message });
+    process.exitCode ||= 1;
+  }
+}

@@ -1,0 +1,149 @@
+// Connecting, health and closing.
+
+import { Broadcast, type BroadcastOptions } from './broadcast';
+import { Client } from './client';
+import { Codec } from './codec';
+import { invalid } from './errors';
+import { Pool } from './group';
+import { type Diagnostic, Log, type Logger } from './log';
+import { checked, type Destination } from './native';
+import { type Duration, encodeOptions, expectString, isRecord, type Optional, signalOf, type WaitOptions } from './options';
+import { Service, type ServiceOptions } from './service';
+import { Stream, type StreamOptions, Topic, type TopicOptions } from './topic';
+
+/** Paths of PEM files, which are read again when they change. */
+export type TlsOptions = Optional<{
+  /** The certificates to trust instead of the system's roots. */
+  caFile: string;
+  certFile: string;
+  keyFile: string;
+  keyPassphrase: string;
+  /** The name to expect in every broker's certificate. */
+  serverName: string;
+}>;
+
+/** Each option overrides its environment variable. Any of the first three replaces the variables of all three. */
+export type ConnectOptions = Optional<{
+  /** A fixed fleet, as `host:port` or `redis://` URLs (FLOTA_BROKERS). */
+  brokers: string | readonly string[];
+  /** Brokers to ask for a changing fleet (FLOTA_BOOTSTRAP). */
+  bootstrap: string | readonly string[];
+  /** Listens for UDP announcements, on `IP:PORT` or the default port (FLOTA_DISCOVER). It is on without the two above. */
+  discover: boolean | string;
+  /** The fleet name to accept, or `*` (REDIS_BROADCAST_NAME). */
+  name: string;
+  /** The networks that discovered brokers must be in (FLOTA_ALLOW). */
+  allow: string | readonly string[];
+  /** The keys that verify announcements (FLOTA_ANNOUNCE_KEY_FILE). */
+  announceKeyFile: string;
+  user: string;
+  password: string;
+  /** A file that is read again when it changes (FLOTA_PASSWORD_FILE). */
+  passwordFile: string;
+  /** A prefix for every key (FLOTA_NAMESPACE). */
+  namespace: string;
+  /** TLS for every broker (FLOTA_TLS and FLOTA_TLS_*). A `rediss://` URL always uses TLS. */
+  tls: boolean | TlsOptions;
+  /** This program's name, as operators see it in the names of connections and consumers. */
+  service: string;
+  /** How long a send waits for a broker. Default: 30 s. */
+  wait: Duration;
+  /** The size of the largest body. Default: 16 MiB. */
+  bodyBytes: number;
+  /** The size of unfinished sends, plus 1 KiB each, at which further ones fail as `overloaded`. Default: 256 MiB. */
+  pendingBytes: number;
+  /** Whether a worker that fails many jobs in a row slows down, so that others get them. Default: true. */
+  slowWhenFailing: boolean;
+  /** By default, warnings and errors go to standard error. */
+  logger: Logger;
+}>;
+
+export interface Health {
+  readonly status: 'healthy' | 'degraded' | 'not ready' | 'failed';
+  /** The answer to a liveness probe: false if the process should be restarted. It never depends on a broker. */
+  readonly isLive: boolean;
+  /** The answer to a readiness probe: true if sends and all runners can use a broker. */
+  readonly isReady: boolean;
+  /** Why the client is not healthy, worst first. */
+  readonly reasons: readonly Diagnostic[];
+}
+
+export interface CloseReport {
+  /** The sends, handlers and acknowledgements that did not finish. */
+  readonly failed: number;
+}
+
+/** Returns a client without waiting for a broker. Create one for each process. Throws `InvalidInput` if a setting is wrong. */
+export function connect(options?: ConnectOptions): Fleet;
+export function connect(brokers: string | readonly string[] | undefined, options?: Omit<ConnectOptions, 'brokers'>): Fleet;
+export function connect(first?: ConnectOptions | ConnectOptions['brokers'], second?: ConnectOptions): Fleet {
+  if (second !== undefined && (!isRecord(second) || second.brokers !== undefined)) {
+    throw invalid('the second argument of connect must be an object of options, without brokers');
+  }
+  const options = isRecord(first) && second === undefined ? first : { ...second, brokers: first };
+  const variables = Object.entries(process.env).filter((entry): entry is [string, string] => typeof entry[1] === 'string');
+  return new Fleet(options as ConnectOptions, Object.fromEntries(variables));
+}
+
+/** A client of a fleet of brokers. It reconnects by itself, and lets the process exit while nothing is pending. */
+export class Fleet {
+  readonly #client: Client;
+  #closed: Promise<number> | undefined;
+
+  /** @internal */
+  constructor(options: ConnectOptions, env: Record<string, string>) {
+    this.#client = new Client(encodeOptions(options, 'logger'), env, new Log(options.logger));
+  }
+
+  /** Returns a work queue, which is created on first use. A name has 1 to 100 characters from `A-Z a-z 0-9 . _ -`. */
+  topic<T = unknown>(name: string, options?: TopicOptions<T>): Topic<T> {
+    return new Topic(this.#client, name, this.#open('topic', name, options), new Codec(options));
+  }
+
+  /** Returns the stream that another program writes under this exact key, on every broker. */
+  stream<T = unknown>(key: string, options?: StreamOptions<T>): Stream<T> {
+    return new Stream(this.#client, key, this.#open('stream', key, options), new Codec(options));
+  }
+
+  broadcast<T = unknown>(name: string, options?: BroadcastOptions<T>): Broadcast<T> {
+    return new Broadcast(this.#client, name, this.#open('channel', name, options), new Codec(options));
+  }
+
+  service<T = unknown, Reply = unknown>(name: string, options?: ServiceOptions<T>): Service<T, Reply> {
+    return new Service(this.#client, name, options);
+  }
+
+  /** Returns slots that groups share in proportion to their `weight`. If `strict`, the highest weight always goes first. */
+  pool(options: { readonly slots: number; readonly strict?: boolean | undefined }): Pool {
+    return new Pool(checked(() => this.#client.native.pool(encodeOptions(options))));
+  }
+
+  /** Waits for a broker, and rejects with the causes after the `timeout`, 10 s by default. Sends and runners wait by themselves. */
+  async ready(options?: WaitOptions): Promise<void> {
+    await this.#client.request((native) => native.ready(encodeOptions(options, 'signal')), { signal: signalOf(options) });
+  }
+
+  /** Reports whether this client can send and consume, without a command to a broker. */
+  async health(): Promise<Health> {
+    if (this.#client.isClosed) {
+      const reason = { level: 'warn', code: 'client_stopped', message: 'the client is closed' } as const;
+      return { status: 'failed', isLive: false, isReady: false, reasons: [reason] };
+    }
+    const { value } = await this.#client.request<[Health['status'], boolean, boolean, Diagnostic[]]>((native) => native.health());
+    const [status, isLive, isReady, reasons] = value;
+    return { status, isLive, isReady, reasons };
+  }
+
+  /** Stops all runners and listeners. Running handlers and unfinished sends have the `grace` period, 10 s by default. */
+  async close(options?: Optional<{ grace: Duration }>): Promise<CloseReport> {
+    return { failed: await (this.#closed ??= this.#client.close(encodeOptions(options))) };
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
+  }
+
+  #open(kind: 'topic' | 'stream' | 'channel', name: string, options: unknown): Destination {
+    return checked(() => this.#client.native[kind](expectString(name, `the name of a ${kind}`), encodeOptions(options, 'parse')));
+  }
+}

@@ -1,0 +1,139 @@
+// Calls the application's handlers, and reports how they end. The bridge decides everything else.
+
+import { performance } from 'node:perf_hooks';
+import * as timers from 'node:timers';
+
+import { Aborted, type ErrorCode, invalid } from './errors';
+import type { Event } from './events';
+import type { Body, NativeClient, Token } from './native';
+import { explain, Reject, Retry } from './verdicts';
+
+// Taken now, so that a test's fake timers do not stop the handlers.
+const { setImmediate } = timers;
+const now = performance.now.bind(performance);
+
+/** After starting handlers for this long, the event loop gets a turn for signals, sockets and acknowledgements. */
+const SLICE_MS = 5;
+
+/** The part of a runner that depends on its kind. */
+export interface Adapter {
+  start(call: Call, details: never, body: Buffer): unknown;
+  encode(returned: unknown): Body | undefined;
+  /** Whether the reason for a failure goes to a caller, who has no use for file names. */
+  readonly isReply?: boolean;
+}
+
+/** One call of a handler. */
+export class Call {
+  readonly #native: NativeClient;
+  readonly #token: Token;
+  #controller: AbortController | undefined;
+  #snoozeMs: number | undefined;
+  #hasEnded = false;
+
+  constructor(native: NativeClient, token: Token) {
+    this.#native = native;
+    this.#token = token;
+  }
+
+  /** Created on first use, because a signal costs more than the rest of a job. */
+  get signal(): AbortSignal {
+    return (this.#controller ??= new AbortController()).signal;
+  }
+
+  abort(code: ErrorCode, message: string): void {
+    (this.#controller ??= new AbortController()).abort(new Aborted(code, message));
+  }
+
+  progress(percent: number): void {
+    this.#native.progress(this.#token, percent);
+  }
+
+  snooze(afterMs: number): void {
+    if (this.#hasEnded) throw invalid('cannot snooze a job after its handler has returned');
+    this.#snoozeMs = afterMs;
+  }
+
+  succeed(adapter: Adapter, returned: unknown): void {
+    this.#hasEnded = true;
+    if (this.#snoozeMs === undefined) this.#native.done(this.#token, adapter.encode(returned));
+    else this.#native.snooze(this.#token, this.#snoozeMs);
+  }
+
+  fail(adapter: Adapter, error: unknown): void {
+    this.#hasEnded = true;
+    const { reason, place, verdict } = explain(error);
+    if (verdict instanceof Retry) this.#native.retry(this.#token, reason, verdict.afterMs);
+    else if (verdict instanceof Reject) this.#native.reject(this.#token, reason);
+    else this.#native.retry(this.#token, adapter.isReply ? reason : reason + place, null);
+  }
+}
+
+type Offer = Event<[runner: Token, details: never]>;
+
+export class Handlers {
+  readonly #native: NativeClient;
+  readonly #onOutcome: () => void;
+  readonly #adapters = new Map<Token, Adapter>();
+  readonly #running = new Map<Token, Call>();
+  readonly #waiting: Offer[] = [];
+  #sliceEnd = 0;
+  #isYielding = false;
+
+  constructor(native: NativeClient, onOutcome: () => void) {
+    this.#native = native;
+    this.#onOutcome = onOutcome;
+  }
+
+  add(runner: Token, adapter: Adapter): void {
+    this.#adapters.set(runner, adapter);
+  }
+
+  remove(runner: Token): void {
+    this.#adapters.delete(runner);
+  }
+
+  offer(event: Event): void {
+    this.#waiting.push(event as Offer);
+  }
+
+  interrupt({ token, value }: Event): void {
+    this.#running.get(token)?.abort(...(value as [ErrorCode, string]));
+  }
+
+  abandon(): void {
+    for (const call of this.#running.values()) call.abort('stopped', 'the client has closed, and the grace period is over');
+  }
+
+  /** `atLeastOne` ensures progress on a machine that is so busy that each slice passes unused. */
+  startWaiting(atLeastOne = false): void {
+    if (this.#isYielding) return;
+    let started = 0;
+    for (const offer of this.#waiting) {
+      if (now() > this.#sliceEnd && !(atLeastOne && started === 0)) break;
+      started += 1;
+      const adapter = this.#adapters.get(offer.value[0]);
+      if (adapter !== undefined && this.#native.begin(offer.token)) void this.#run(adapter, offer);
+    }
+    this.#waiting.splice(0, started);
+    if (this.#waiting.length === 0) return;
+    this.#isYielding = true;
+    setImmediate(() => {
+      this.#isYielding = false;
+      this.#sliceEnd = now() + SLICE_MS;
+      this.startWaiting(true);
+    });
+  }
+
+  async #run(adapter: Adapter, { token, value, body }: Offer): Promise<void> {
+    const call = new Call(this.#native, token);
+    this.#running.set(token, call);
+    try {
+      call.succeed(adapter, await adapter.start(call, value[1], body));
+    } catch (error) {
+      call.fail(adapter, error);
+    }
+    this.#running.delete(token);
+    this.#onOutcome();
+  }
+}

@@ -1,0 +1,17 @@
+export { connect } from './fleet';
+export type { CloseReport, ConnectOptions, Fleet, Health, TlsOptions } from './fleet';
+export { uniqueId } from './topic';
+export type { Cancellation, Recurring, RecurOptions, Retention, SendOptions, Stream, StreamOptions, Topic, TopicOptions } from './topic';
+export type { Group, GroupOptions, JobState, JobStatus, Limit, Pool } from './group';
+export type { Fence, Job } from './job';
+export type { Broadcast, BroadcastOptions, Listener, Published } from './broadcast';
+export type { CallOptions, Request, Service, ServiceOptions } from './service';
+export { Worker } from './worker';
+export type { Runner } from './worker';
+export { Aborted, Ambiguous, BulkError, CallFailed, FlotaError, InvalidInput, NotSent } from './errors';
+export type { ErrorCode } from './errors';
+export { Reject, Retry } from './verdicts';
+export type { BodyOptions } from './codec';
+export type { Diagnostic, Logger } from './log';
+export type { Headers, Message, MessageOptions, Stored, Trace } from './message';
+export type { Duration, WaitOptions } from './options';

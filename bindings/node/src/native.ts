@@ -1,0 +1,96 @@
+// Loads the addon, and declares its types. The crate `flota-bridge` documents the methods.
+
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { type Failure, FlotaError, type Purpose, toError } from './errors';
+
+export type Token = number;
+export type Body = string | Uint8Array;
+export interface Handle<Kind> { readonly kind: Kind }
+export type Destination = Handle<'destination'>;
+
+export interface NativeClient {
+  flush(): void;
+  take(): Buffer | null;
+  abort(request: Token): void;
+  exit(): void;
+  close(options: string): Token;
+  ready(options: string): Token;
+  health(): Token;
+  topic(name: string, options: string): Destination;
+  stream(key: string, options: string): Destination;
+  channel(name: string, options: string): Destination;
+  service(name: string, options: string): Handle<'service'>;
+  pool(options: string): Handle<'pool'>;
+  group(topic: Destination, name: string, options: string, pool: Handle<'pool'> | undefined): Handle<'group'>;
+  recurring(topic: Destination, name: string, options: string): Handle<'recurring'>;
+  send(to: Destination, body: Body, options: string | undefined): Token;
+  sendAll(to: Destination, bodies: Body[], options: string[]): Token;
+  call(service: Handle<'service'>, body: Body, options: string): Token;
+  status(group: Handle<'group'>, id: string, waitOptions: string | undefined): Token;
+  cancel(topic: Destination, id: string): Token;
+  subscribe(channel: Destination, listener: NativeListener, options: string): Token;
+  read(listener: NativeListener): Token;
+  consume(group: Handle<'group'>): Token;
+  serve(service: Handle<'service'>): Token;
+  schedule(recurring: Handle<'recurring'>): Token;
+  stop(runners: Token[]): Token;
+  begin(handler: Token): boolean;
+  progress(handler: Token, percent: number): void;
+  done(handler: Token, body: Body | undefined): void;
+  retry(handler: Token, reason: string, afterMs: number | null): void;
+  reject(handler: Token, reason: string): void;
+  snooze(handler: Token, afterMs: number): void;
+}
+
+export interface NativeListener {
+  counters(): [lag: number, gaps: number, dropped: number];
+  close(): void;
+}
+
+export interface NativeBrokers {
+  addresses(): string[];
+  kill(index: number): void;
+  restart(index: number, isEmpty: boolean): void;
+  close(): void;
+}
+
+interface Addon {
+  Client: new (options: string, env: Record<string, string>, wake: () => void) => NativeClient;
+  Listener: new () => NativeListener;
+  Brokers: new (count: number) => NativeBrokers;
+  delayMs(options: string): number | null;
+  isTraceparent(text: string): boolean;
+  uniqueId(name: string): string;
+}
+
+export const addon = load();
+
+/** Calls the addon, and gives its exception a class. */
+export function checked<T>(call: () => T, purpose: Purpose = 'other'): T {
+  try {
+    return call();
+  } catch (error) {
+    const { code, message } = Object(error) as { code?: unknown; message: string };
+    if (code !== 'GenericFailure') throw error;
+    throw toError(message.startsWith('["') ? (JSON.parse(message) as Failure) : ['internal', message, true], purpose);
+  }
+}
+
+/** Node cannot tell cheaply which C library it uses, but the addon for the other one fails to load. */
+function load(): Addon {
+  const platform = `${process.platform}-${process.arch}`;
+  const paths = [platform, `${platform}-musl`].map((name) => join(__dirname, '..', 'addons', `${name}.node`));
+  const causes: string[] = [];
+  for (const path of paths.filter(existsSync)) {
+    try {
+      // eslint-disable-next-line @typescript-eslint/no-require-imports -- an addon cannot be imported
+      return require(path) as Addon;
+    } catch (error) {
+      causes.push(`\n  ${String(error)}`);
+    }
+  }
+  const remedy = 'keep the package out of your bundle, or build it on this system (Linux or macOS)';
+  throw new FlotaError('system', `flota has no usable native addon for ${platform}; ${remedy}${causes.join('')}`);
+}

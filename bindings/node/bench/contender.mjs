@@ -1,0 +1,104 @@
+// Runs one workload with one library, and prints its result as JSON: node contender.mjs LIBRARY PORT WORKLOAD
+
+import { createRequire } from 'node:module';
+
+import { connect } from 'flota';
+
+/** @typedef {{ kind: 'jobs' | 'sends' | 'bulk' | 'memory', concurrency: number, count: number, track?: boolean }} Workload */
+/**
+ * @typedef {object} Library
+ * @property {() => Promise<unknown>} send
+ * @property {() => Promise<unknown>} sendBulk
+ * @property {(handler: (job: { data: typeof BODY }) => Promise<void>) => () => Promise<void>} work Returns a function that stops it.
+ * @property {() => Promise<unknown>} close
+ */
+
+const [name, port, json] = process.argv.slice(2);
+const { kind, concurrency, count, track } = /** @type {Workload} */ (JSON.parse(String(json)));
+// 64 bytes as JSON.
+const BODY = { id: 1234567, customer: 'customer-42', item: 'four red apples' };
+const BULK = 1000;
+
+/** @returns {Library} */
+function flota() {
+  const fleet = connect(`127.0.0.1:${port}`, { logger: ({ level, code, message }) => {
+    if (level !== 'info' && code !== 'risky_setting') console.error(message);
+  } });
+  const topic = fleet.topic('bench', { parse: (body) => /** @type {typeof BODY} */ (body) });
+  return {
+    send: () => topic.send(BODY),
+    sendBulk: () => topic.sendAll(Array(BULK).fill(BODY)),
+    work(handler) {
+      const runner = topic.group('bench', { concurrency, track: track ? '1h' : undefined }).run(handler);
+      return () => runner.stop();
+    },
+    close: () => fleet.close(),
+  };
+}
+
+/** @returns {Library} */
+function bullmq() {
+  const { Queue, Worker } = createRequire(new URL('../../../benches/peers/node/', import.meta.url))('bullmq');
+  const connection = { host: '127.0.0.1', port: Number(port), maxRetriesPerRequest: null };
+  const queue = new Queue('bench', { connection, defaultJobOptions: track ? {} : { removeOnComplete: true } });
+  return {
+    send: () => queue.add('job', BODY),
+    sendBulk: () => queue.addBulk(Array(BULK).fill({ name: 'job', data: BODY })),
+    work(handler) {
+      const worker = new Worker('bench', handler, { connection, concurrency });
+      return () => worker.close();
+    },
+    close: () => queue.close(),
+  };
+}
+
+/** Calls `action` `times` times, from `loops` loops. @param {number} times @param {number} loops @param {() => Promise<unknown>} action */
+async function repeat(times, loops, action) {
+  await Promise.all(Array.from({ length: loops }, async () => {
+    while (times-- > 0) await action();
+  }));
+}
+
+/** Returns messages per second, after a warm-up. @param {number} size @param {() => Promise<unknown>} send */
+async function sends(size, send) {
+  await repeat(count / size / 2, concurrency, send);
+  const start = performance.now();
+  await repeat(count / size, concurrency, send);
+  return (count * 1000) / (performance.now() - start);
+}
+
+/** Returns jobs per second from a backlog, after a warm-up. @param {Library} library */
+async function jobs(library) {
+  await repeat((1.5 * count) / BULK, 1, library.sendBulk);
+  let [handled, start] = [0, 0];
+  return await new Promise((resolve) => {
+    const stop = library.work(async ({ data }) => {
+      if (data.id === BODY.id) handled += 1;
+      if (handled === count / 2) start = performance.now();
+      if (handled !== 1.5 * count) return;
+      const rate = (count * 1000) / (performance.now() - start);
+      resolve(stop().then(() => rate));
+    });
+  });
+}
+
+/** Returns the resident MiB after each tenth of the jobs, which this process also sends. @param {Library} library */
+async function memory(library) {
+  let [sent, handled] = [0, 0];
+  /** @type {number[]} */
+  const sizes = [];
+  const stop = library.work(async () => {
+    if (++handled % (count / 10) === 0) sizes.push(Math.round(process.memoryUsage.rss() / 2 ** 20));
+  });
+  while (handled < count) {
+    if (sent < count && sent - handled < 20 * BULK) await repeat(BULK, concurrency, library.send).then(() => (sent += BULK));
+    else await new Promise((resolve) => setTimeout(resolve, 1));
+  }
+  await stop();
+  return sizes;
+}
+
+const library = name === 'flota' ? flota() : bullmq();
+const run = { jobs, memory, sends: () => sends(1, library.send), bulk: () => sends(BULK, library.sendBulk) }[kind];
+console.log(JSON.stringify(await run(library)));
+await library.close();

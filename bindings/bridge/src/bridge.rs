@@ -23,7 +23,7 @@ use crate::sends::Backlog;
 use crate::{Dialect, Failure, Token, closing, lock};
 
 /// This many staged commands go to the thread without a flush, so that the brokers work while the host stages more.
-const BURST: usize = 128;
+const BURST: usize = 32;
 
 /// A client on its own thread. Dropping it has the effect of [`exit`](Self::exit).
 ///

@@ -3,7 +3,7 @@
 import { MessageChannel } from 'node:worker_threads';
 
 import { type Failure, type Purpose, toError } from './errors';
-import { decodeEvents, type Event, Kind, NO_BODY } from './events';
+import { type Event, Kind, NO_BODY, takeEvents } from './events';
 import { Handlers } from './handlers';
 import { type Diagnostic, type Log, toStandardError } from './log';
 import { addon, checked, type NativeClient, type Token } from './native';
@@ -51,12 +51,17 @@ export class Client {
   async request<Value>(start: (native: NativeClient) => Token, options?: RequestOptions): Promise<Event<Value>> {
     const purpose = options?.purpose ?? 'other';
     const token = checked(() => start(this.native), purpose);
-    if (this.#pending.size === 0) this.#anchor.ref();
-    this.#flushSoon();
-    const ended = new Promise<Event>((end) => this.#pending.set(token, { purpose, end, items: options?.items }));
+    const ended = this.outcome(token, purpose, options?.items);
     const event = await (options?.signal ? this.#abortable(token, ended, options.signal) : ended);
     if (event.kind === Kind.Rejected) throw toError(event.value as Failure, purpose);
     return event as Event<Value>;
+  }
+
+  /** Returns the event that ends a request, whether or not it has succeeded. */
+  outcome(token: Token, purpose: Purpose, items?: Event[]): Promise<Event> {
+    if (this.#pending.size === 0) this.#anchor.ref();
+    this.#flushSoon();
+    return new Promise((end) => this.#pending.set(token, { purpose, end, items }));
   }
 
   /** Returns the number of operations that did not finish. Throws at once if an option is wrong. */
@@ -94,9 +99,7 @@ export class Client {
   }
 
   #receive(): void {
-    const batch = this.native.take();
-    if (batch === null) return;
-    for (const event of decodeEvents(batch)) this.#dispatch(event);
+    for (const event of takeEvents(this.native)) this.#dispatch(event);
     this.handlers.startWaiting();
   }
 
@@ -123,8 +126,8 @@ export class Client {
     this.native.exit();
     this.#anchor.close();
     const batches = [];
-    for (let batch; (batch = this.native.take()) !== null; ) batches.push(batch);
-    return batches.flatMap(decodeEvents);
+    for (let batch; (batch = takeEvents(this.native)).length > 0; ) batches.push(batch);
+    return batches.flat();
   }
 
   /** No promise can report a failed send any more, and a logger may need the event loop, so the exit status reports it. */

@@ -107,7 +107,7 @@ export class Handlers {
 
   /** `atLeastOne` ensures progress on a machine that is so busy that each slice passes unused. */
   startWaiting(atLeastOne = false): void {
-    if (this.#isYielding) return;
+    if (this.#isYielding || this.#waiting.length === 0) return;
     let started = 0;
     for (const offer of this.#waiting) {
       if (now() > this.#sliceEnd && !(atLeastOne && started === 0)) break;

@@ -12,7 +12,7 @@ export type Destination = Handle<'destination'>;
 
 export interface NativeClient {
   flush(): void;
-  take(): Buffer | null;
+  take(space: Buffer, offset: number): number | Buffer;
   abort(request: Token): void;
   exit(): void;
   close(options: string): Token;

@@ -6,7 +6,7 @@ import type { Client } from './client';
 import type { Codec } from './codec';
 import { BulkError, type Failure, FlotaError, invalid, toError } from './errors';
 import type { Stored } from './message';
-import type { Destination } from './native';
+import { checked, type Destination } from './native';
 import { describe, encodeOptions } from './options';
 
 /** The options of all messages, or a function that returns those of each. */
@@ -30,7 +30,10 @@ export class Sender<T, Options extends object> {
   async send(data: T, options: Options | undefined): Promise<Stored> {
     const body = this.#codec.encode(data);
     const json = encodeOptions(options) || undefined;
-    return { id: (await this.#client.request<string>((native) => native.send(this.#to, body, json), SEND)).value };
+    // `request` would cost a further promise for each message.
+    const { value } = await this.#client.outcome(checked(() => this.#client.native.send(this.#to, body, json), 'send'), 'send');
+    if (typeof value !== 'string') throw toError(value as Failure, 'send');
+    return { id: value };
   }
 
   async sendAll(items: Iterable<T>, options: EachOptions<T, Options> | undefined): Promise<Stored[]> {

@@ -36,10 +36,15 @@ impl Client {
         self.0.flush();
     }
 
-    /// A copy, because V8 frees an external buffer late and slowly.
+    /// Copies the next batch to `space` at `offset` and returns its length, or returns a new buffer if it does not fit.
     #[napi(catch_unwind)]
-    pub fn take<'a>(&self, env: &'a Env) -> Result<Option<BufferSlice<'a>>> {
-        self.0.take().map(|batch| BufferSlice::copy_from(env, batch)).transpose()
+    pub fn take<'a>(&self, env: &'a Env, mut space: BufferSlice, offset: u32) -> Result<Either<u32, BufferSlice<'a>>> {
+        let batch = self.0.take().unwrap_or_default();
+        match space.get_mut(offset as usize..offset as usize + batch.len()) {
+            Some(room) => room.copy_from_slice(&batch),
+            None => return BufferSlice::copy_from(env, batch).map(Either::B),
+        }
+        Ok(Either::A(batch.len() as u32))
     }
 
     #[napi(catch_unwind)]

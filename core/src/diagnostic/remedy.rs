@@ -7,6 +7,9 @@ pub(crate) const CALLBACK_FAILED: &str = "the credentials callback failed";
 pub(crate) const MEMORY: &str =
     "add consumers or brokers, raise maxmemory, or lower retention (--keep for channels); see `flota topics`";
 
+pub(crate) const NOT_ANNOUNCED: &str = "check the announcers, the fleet name and the firewall with `flota watch`; a unicast \
+    announcement reaches only one process per host, so give several a bootstrap address (FLOTA_BOOTSTRAP)";
+
 /// At its start, Redis lowers `maxclients` to its limit on open files minus 32, and `CONFIG SET` cannot exceed that.
 pub(crate) const MAXCLIENTS: &str = "raise maxclients on the server, and its limit on open files (`ulimit -n`) to at \
     least 32 more; or close other connections";

@@ -83,7 +83,7 @@ impl Engine {
         let warning = match self.config.discovery.as_ref().filter(|_| is_empty) {
             Some(discovery) => {
                 Diagnostic::warning("no_broker", format!("no broker is announced on udp {}", discovery.listen))
-                    .with_remedy("check the announcers, the fleet name and the firewall with `flota watch`")
+                    .with_remedy(remedy::NOT_ANNOUNCED)
             }
             None => Diagnostic::warning("no_broker", "cannot send: every broker is draining or has left the fleet")
                 .with_remedy("add a broker, restart its announcer, or cancel a drain"),

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use super::Engine;
 use crate::diagnostic::Diagnostic;
-use crate::diagnostic::remedy::OUT_OF_DESCRIPTORS;
+use crate::diagnostic::remedy::{NOT_ANNOUNCED, OUT_OF_DESCRIPTORS};
 use crate::id::{BrokerId, SubId};
 use crate::machine::stalls::{Activity, Step};
 use crate::time::Mono;
@@ -63,7 +63,7 @@ impl Engine {
         match self.config.discovery.as_ref().filter(|_| self.fleet().next().is_none()) {
             Some(discovery) => {
                 Diagnostic::warning("no_broker", format!("no broker is announced on udp {}", discovery.listen))
-                    .with_remedy("check the announcers, the fleet name and the firewall with `flota watch`")
+                    .with_remedy(NOT_ANNOUNCED)
             }
             None => Diagnostic::warning("no_broker", "no broker is ready").with_remedy("run `flota doctor`"),
         }

@@ -42,7 +42,7 @@ export type SendOptions = MessageOptions & Optional<{
   delay: Duration;
   /** Delivers the message at this time on the broker's clock. */
   at: Date;
-  /** Consumers skip the message once it has been stored for this long. */
+  /** Consumers skip the message this long after it was stored or, if it is delayed, was due. */
   expires: Duration;
   expiresAt: Date;
   /** Derives the id from this name. Only a group with the option `dedupe` skips a second message of the name. */

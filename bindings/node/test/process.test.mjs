@@ -1,0 +1,74 @@
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import test from 'node:test';
+import { setTimeout } from 'node:timers/promises';
+import { Worker as Thread } from 'node:worker_threads';
+
+import { eventually, node, PACKAGE, start } from './support.mjs';
+
+const script = (t, fleet, code, env) =>
+  node(t, ['-e', `const { connect, Worker } = require('flota'); (async () => { ${code} })()`], fleet, { env });
+
+test('idle clients let the process exit, also without a broker', async (t) => {
+  const fleet = start(t, { brokers: 2 });
+  fleet.killBroker(1);
+  const child = script(t, fleet, `
+    for (let n = 0; n < 12; n++) connect('${fleet.addresses[1]}', { logger() {} });
+    const fleet = connect('${fleet.addresses[0]}', { logger() {} });
+    await fleet.topic('t').group('g').run(() => {}).stop();
+    await fleet.broadcast('c').subscribe();
+    console.log(typeof (await fleet.topic('t').send(1)).id);`);
+  assert.deepEqual([await child.ended(), child.output, child.errors], [0, 'string\n', '']);
+});
+
+test('options override the environment, as it is at the time of connect', async (t) => {
+  const fleet = start(t, { namespace: 'late' });
+  const code = `process.env.FLOTA_NAMESPACE = 'late'; await connect('${fleet.addresses}').topic('t').send(7);`;
+  const child = script(t, undefined, code, { FLOTA_BOOTSTRAP: 'not an address!' });
+  assert.equal(await child.ended(), 0, child.errors);
+  const jobs = [];
+  fleet.topic('t').group('g').run((job) => jobs.push(job.data));
+  assert.equal(await eventually(() => jobs[0]), 7);
+});
+
+test('a logger that throws neither hides a report nor stops the client', async (t) => {
+  const child = script(t, start(t), `await connect({ logger() { throw 'broken'; } }).topic('t', { debounce: 1 }).send(1);`);
+  assert.equal(await child.ended(), 0);
+  assert.match(child.errors, /\[debounce_without_key\] \(the logger failed: broken\)/);
+});
+
+test('a second signal ends a worker whose handler hangs, and hands over its job', async (t) => {
+  const fleet = start(t);
+  await fleet.topic('t').send(1);
+  const child = script(t, fleet, `
+    process.on('SIGINT', () => setImmediate(console.log, 'signal'));
+    const runner = connect().topic('t').group('g', { grace: '1h', claimAfter: '1h' }).run(() => new Promise(() => console.log('job')));
+    await new Worker(runner).runUntilSignal();`);
+  await eventually(() => child.output.includes('job'));
+  child.kill('SIGINT');
+  await eventually(() => child.output.includes('signal'));
+  await setTimeout(1100);
+  assert.ok(child.kill('SIGINT'));
+  assert.equal(await child.ended(), 130);
+  const jobs = [];
+  fleet.topic('t').group('g', { claimAfter: '1h' }).run((job) => jobs.push(job));
+  assert.equal((await eventually(() => jobs[0])).attempt, 2);
+});
+
+test('a terminated thread stores its sends, and hands over its job', async (t) => {
+  const fleet = start(t);
+  await fleet.topic('t').send('held');
+  const thread = new Thread(`
+    const topic = require(${JSON.stringify(PACKAGE)}).connect('${fleet.addresses}').topic('t');
+    topic.group('g', { concurrency: 1, claimAfter: '1h' }).run(() => {
+      topic.send('sent');
+      require('node:worker_threads').parentPort.postMessage(null);
+      for (;;);
+    });`, { eval: true });
+  await once(thread, 'message');
+  await thread.terminate();
+  const bodies = [];
+  fleet.topic('t').group('g', { claimAfter: '1h' }).run((job) => bodies.push(job.data));
+  await eventually(() => bodies.length === 2);
+  assert.deepEqual(bodies.sort(), ['held', 'sent']);
+});

@@ -1,0 +1,58 @@
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { setTimeout } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+
+import { testFleet } from 'flota/testing';
+
+export const PACKAGE = fileURLToPath(new URL('..', import.meta.url));
+export const QUICK_RETRY = { base: 1, cap: 1 };
+const RUST_NAME = /::|\b[a-z]+_[a-z]+\b|driver|\brust\b|napi/i;
+
+/** Returns a fleet that ends with the test, and whose diagnostics are in `logged`. */
+export function start(t, options) {
+  const logged = [];
+  const fleet = testFleet({ logger: (diagnostic) => logged.push(diagnostic), ...options });
+  t.after(() => fleet.close({ grace: 0 }));
+  return Object.assign(fleet, { logged });
+}
+
+/** Returns the first truthy value of `check`. */
+export async function eventually(check) {
+  for (const deadline = Date.now() + 120_000; Date.now() < deadline; await setTimeout(10)) {
+    const value = await check();
+    if (value) return value;
+  }
+  assert.fail(`never true: ${check}`);
+}
+
+export const logged = (fleet, code) => eventually(() => fleet.logged.find((diagnostic) => diagnostic.code === code));
+export const numbers = (count) => Array.from({ length: count }, (_, number) => number);
+export const aborted = async (signal) => (signal.aborted || (await once(signal, 'abort'))) && signal.reason;
+
+/** Returns a validator for `assert.throws` and `assert.rejects`. */
+export function failure(Class, code, message = /./) {
+  return (error) => {
+    assert.equal(error.constructor, Class, error.stack);
+    assert.equal(error.code, code);
+    assert.match(error.message, message);
+    assert.doesNotMatch(error.message.replace(/"[^"]*"|FLOTA_\w+/g, ''), RUST_NAME);
+    return true;
+  };
+}
+
+/** Starts Node. Its `output` grows, and `ended` resolves to its exit status or signal. */
+export function node(t, args, fleet, { cwd = PACKAGE, env } = {}) {
+  const child = spawn(process.execPath, args, { cwd, env: { PATH: process.env.PATH, FLOTA_BROKERS: fleet?.addresses.join(), ...env } });
+  const closed = once(child, 'close');
+  t.after(() => child.kill('SIGKILL'));
+  Object.assign(child, { output: '', errors: '' });
+  child.stdout.on('data', (data) => (child.output += data));
+  child.stderr.on('data', (data) => (child.errors += data));
+  child.ended = async () => {
+    await eventually(() => child.exitCode !== null || child.signalCode !== null);
+    return (await closed).find((status) => status !== null);
+  };
+  return child;
+}

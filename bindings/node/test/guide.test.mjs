@@ -1,0 +1,71 @@
+// Runs the examples of the guide as they stand. The first line of each is a comment with its file name.
+
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import test, { after } from 'node:test';
+
+import { eventually, node, PACKAGE, start } from './support.mjs';
+
+const examplesOf = (page) => readFileSync(`${PACKAGE}/${page}`, 'utf8').match(/(?<=^```[jt]s\n)[^]*?(?=^```)/gm);
+const examples = Object.fromEntries(examplesOf('../../docs/node.md').map((code) => [code.match(/^\/\/ (.*)/)[1], code]));
+const cwd = mkdtempSync(`${tmpdir()}/flota-guide-`);
+after(() => rmSync(cwd, { recursive: true }));
+for (const [name, code] of Object.entries(examples)) writeFileSync(`${cwd}/${name}`, code);
+mkdirSync(`${cwd}/node_modules`);
+symlinkSync(PACKAGE, `${cwd}/node_modules/flota`);
+for (const name of ['@types', 'express', 'typescript', 'vitest']) {
+  symlinkSync(`${PACKAGE}/node_modules/${name}`, `${cwd}/node_modules/${name}`);
+}
+
+async function run(t, command, fleet) {
+  const child = node(t, command.split(' '), fleet, { cwd, env: { NO_COLOR: '1' } });
+  assert.equal(await child.ended(), 0, child.output + child.errors);
+  return child.output;
+}
+
+const promisedOutput = (name) => examples[name].match(/(?<=console\.log.* \/\/ ).*\n/g).join('');
+
+test('the tests below cover every example', () => {
+  assert.deepEqual(Object.keys(examples), ['first.mjs', 'shop.mjs', 'main.mjs', 'shop.test.mjs', 'tour.mts']);
+});
+
+test('the first program needs no server', async (t) => {
+  assert.equal(await run(t, 'first.mjs'), promisedOutput('first.mjs'));
+});
+
+test('the Express application bills an order, and stops on SIGTERM', async (t) => {
+  const [fleet, probe] = [start(t), createServer().listen(0, '127.0.0.1')];
+  await once(probe, 'listening');
+  const { port } = probe.address();
+  await once(probe.close(), 'close');
+  const child = node(t, ['main.mjs'], fleet, { cwd, env: { PORT: port } });
+  const request = (path, options) => fetch(`http://127.0.0.1:${port}/${path}`, options);
+  await eventually(() => request('ready').then(({ ok }) => ok, () => assert.equal(child.exitCode, null, child.errors)));
+  const posted = await request('orders', { method: 'POST', body: '{"total":49}', headers: { 'content-type': 'application/json' } });
+  const { id } = await posted.json();
+  assert.deepEqual(await eventually(async () => (await (await request(`orders/${id}`)).json()).result), { paid: 49 });
+  child.kill();
+  assert.equal(await child.ended(), 0);
+});
+
+test('the Vitest test passes', async (t) => {
+  // Vitest would transform a linked package, unlike an installed one.
+  const config = '{ test: { testTimeout: 100_000, hookTimeout: 100_000, server: { deps: { external: [/\\/dist\\//] } } } }';
+  writeFileSync(`${cwd}/vitest.config.mjs`, `export default ${config};`);
+  assert.match(await run(t, 'node_modules/vitest/vitest.mjs run'), /1 passed/);
+});
+
+test('the tour compiles as strict TypeScript, and prints what it says', async (t) => {
+  await run(t, 'node_modules/typescript/bin/tsc --strict --skipLibCheck --module node16 --lib es2022 --types node tour.mts');
+  assert.equal(await run(t, 'tour.mjs', start(t)), promisedOutput('tour.mts'));
+});
+
+test("the README's worker handles its message", async (t) => {
+  const child = node(t, ['--input-type=module', '-e', examplesOf('README.md')[0]], start(t));
+  await eventually(() => child.output === 'billing 7\n');
+  child.kill();
+  assert.equal(await child.ended(), 0);
+});

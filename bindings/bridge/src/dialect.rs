@@ -1,7 +1,7 @@
 //! How a host spells names and durations.
 
 /// The client's texts that name Rust items or flags, each with the host's wording and the option that `{}` stands for.
-pub(crate) const PHRASES: [(&str, &str, &str); 18] = [
+pub(crate) const PHRASES: &[(&str, &str, &str)] = &[
     ("; `Client::ready_within` gives the cause", "", ""),
     (", or its driver task has stopped", ", or has failed", ""),
     (" (`Admin::cancel`)", "", ""),
@@ -15,6 +15,10 @@ pub(crate) const PHRASES: [(&str, &str, &str); 18] = [
     ("(--tls-cert, --tls-key)", "(option {})", "tls.cert_file"),
     ("or --tls-ca", "or the option {}", "tls.ca_file"),
     ("(--password-file)", "(option {})", "password_file"),
+    ("(--tls-server-name)", "(option {})", "tls.server_name"),
+    ("(--tls)", "(option {})", "tls"),
+    ("(--dedupe)", "(option {})", "dedupe"),
+    ("(--replicas)", "(option {})", "replicas"),
     ("(--keep for", "(option {} for", "keep"),
     ("name with --name", "name with the option {}", "name"),
     ("pass --announce-key-file", "set the option {}", "announce_key_file"),

@@ -14,7 +14,7 @@ use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use serde::Serialize;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::diagnostics::{Log, capture_warnings};
+use crate::diagnostics::{Log, capture_warnings, watch_handlers};
 use crate::events::{Events, Kind};
 use crate::handlers::{Handlers, Outcome};
 use crate::options::connection::Connection;
@@ -218,6 +218,7 @@ async fn serve(shared: Arc<Shared>, mut commands: UnboundedReceiver<Vec<Command>
     let (announcer, logger) = (Arc::clone(&shared), Arc::clone(&shared));
     tokio::spawn(async move { announcer.events.announce(wake).await });
     tokio::spawn(async move { logger.log.forward(&logger.events, logger.dialect).await });
+    tokio::spawn(watch_handlers(Arc::clone(&shared)));
     while let Some(commands) = commands.recv().await {
         for command in commands {
             match command {

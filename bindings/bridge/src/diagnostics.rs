@@ -1,6 +1,7 @@
 //! Diagnostics, health and readiness.
 
 use std::fmt::Debug;
+use std::io::Write;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,14 +9,19 @@ use bytes::Bytes;
 use flota_tokio::diagnostic::Level;
 use flota_tokio::{Client, Diagnostic, Diagnostics, ErrorKind};
 use serde_json::{Value, json};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 
+use crate::bridge::Shared;
 use crate::events::{Events, Kind};
 use crate::options::Fields;
 use crate::{Bridge, Dialect, Failure, Token, lock};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
+const WATCH_PERIOD: Duration = Duration::from_secs(2);
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 impl Bridge {
     /// Waits for a broker. Fails with the cause for each one after the option `timeout`.
@@ -52,6 +58,27 @@ impl Log {
         while let Some(diagnostic) = diagnostics.next().await {
             events.push(Kind::Log, Token(0), describe(&diagnostic, dialect), b"");
         }
+    }
+}
+
+/// Reports handlers that never return. They keep their messages, and the client tells that only to a caller of `health`.
+pub(crate) async fn watch_handlers(shared: Arc<Shared>) {
+    loop {
+        sleep(WATCH_PERIOD).await;
+        if shared.handlers.is_empty() {
+            continue;
+        }
+        let health = shared.client.health().await;
+        let Some(stuck) = health.reasons().iter().find(|reason| reason.code() == "consumer_stuck") else { continue };
+        let taken = shared.events.taken();
+        shared.events.push(Kind::Log, Token(0), describe(stuck, shared.dialect), b"");
+        sleep(WATCH_PERIOD).await;
+        if shared.events.taken() == taken {
+            // The host is blocked, and so is its logger. A full pipe must not block this thread too.
+            let line = format!("flota: {stuck} [consumer_stuck]\n");
+            let _ = spawn_blocking(move || std::io::stderr().write_all(line.as_bytes())).await;
+        }
+        sleep(WARNING_PAUSE).await;
     }
 }
 

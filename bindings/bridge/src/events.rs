@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::Serialize;
 use tokio::sync::Notify;
@@ -35,6 +36,7 @@ pub enum Kind {
 pub(crate) struct Events {
     batches: Mutex<VecDeque<Batch>>,
     filled: Notify,
+    taken: AtomicU64,
 }
 
 #[derive(Default)]
@@ -65,10 +67,16 @@ impl Events {
             self.filled.notify_one();
         }
         drop(batches);
+        self.taken.fetch_add(1, Ordering::Relaxed);
         json.push(b']');
         json.extend(u32::try_from(json.len()).expect("less than 4 GiB of JSON").to_le_bytes());
         bodies.extend(json);
         Some(bodies)
+    }
+
+    /// The number of batches that the host has taken.
+    pub(crate) fn taken(&self) -> u64 {
+        self.taken.load(Ordering::Relaxed)
     }
 
     /// Calls `wake` for each batch. As a task, this runs after the tasks that are ready, so their events share the batch.

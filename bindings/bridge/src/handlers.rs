@@ -99,6 +99,10 @@ impl Handlers {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        lock(&self.0).is_empty()
+    }
+
     /// Ends all calls, because the host will report no more outcomes.
     pub(crate) fn abandon(&self) {
         lock(&self.0).values_mut().for_each(Call::release);

@@ -72,3 +72,11 @@ test('a terminated thread stores its sends, and hands over its job', async (t) =
   await eventually(() => bodies.length === 2);
   assert.deepEqual(bodies.sort(), ['held', 'sent']);
 });
+
+test('a handler that never returns is reported, even if it blocks the event loop', async (t) => {
+  const fleet = start(t);
+  await fleet.topic('t').send(1);
+  const handlers = ['new Promise(() => {})', 'Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)'];
+  const run = (handler, n) => script(t, fleet, `connect().topic('t').group('g${n}', { handlerTimeout: 200 }).run(() => ${handler})`);
+  for (const child of handlers.map(run)) await eventually(() => /has not returned .*\[consumer_stuck\]/.test(child.errors));
+});

@@ -3,6 +3,8 @@
 use super::{Names, assert_lists, captures, column, read, sources};
 
 const DOCTOR: [&str; 2] = ["core/src/driver/admin/doctor.rs", "core/src/driver/admin/doctor"];
+/// The codes of errors are no diagnostics, and the API docs list them.
+const ERROR_KINDS: &str = "core/src/driver/client/error_kind.rs";
 /// Captures the code argument of a `Diagnostic`.
 const DIAGNOSTIC: &str = r"Diagnostic::(?:info|warning|error)\(\s*([^,\s]+),";
 /// Captures the code argument of a `Finding`.
@@ -13,9 +15,9 @@ const NOT_CODES: &str = "aof_enabled aof_last_bgrewrite_status aof_last_write_st
 
 #[test]
 fn the_reference_lists_every_diagnostic_code() {
-    let doctor = sources(&DOCTOR);
+    let others = [sources(&DOCTOR), sources(&[ERROR_KINDS])].concat();
     let mut texts = sources(&["core/src", "cli/src"]);
-    texts.retain(|text| !doctor.contains(text));
+    texts.retain(|text| !others.contains(text));
     let mut codes = codes(DIAGNOSTIC, &texts);
     codes.extend(literals(&sources(&["core/src/diagnostic.rs", "core/src/diagnostic"]).concat()));
     codes.extend(captures(r#"\bcode(?: =|:) "(\w+)""#, &texts.concat()));

@@ -26,8 +26,8 @@ jobs:
           - features combinations costs mutants loom memory
           - fuzz
           - sweep
-          - seeds
-          - package platforms msrv deny
+          - seeds apps
+          - node-install package platforms msrv deny
     steps:
       - uses: actions/checkout@v5
         with:

@@ -39,7 +39,7 @@ use crate::driver::sockets::Gauge;
 use crate::driver::telemetry::{Metrics, Started};
 use crate::engine::Engine;
 use crate::id::{CallId, ListenerId, OpId, SubId};
-use crate::op::{Listen, Op, RejectReason};
+use crate::op::{Listen, Op, OpError, RejectReason};
 use crate::options::Options;
 use crate::output::Event;
 use crate::sync::Arc;
@@ -83,7 +83,8 @@ pub(super) struct Front {
 
 /// The operations and calls that the engine has accepted and not finished.
 struct Pending {
-    ops: Routes<OpId, (Ticket, Started)>,
+    /// The flag marks a Redis command, as opposed to a message.
+    ops: Routes<OpId, (Ticket, Started, bool)>,
     calls: Routes<CallId, (Ticket, Started)>,
 }
 
@@ -237,8 +238,9 @@ impl Front {
 
     fn submit(&mut self, engine: &mut Engine, now: Now, op: Op, ticket: Ticket) {
         let started = self.metrics.start_send(&op, now.mono);
+        let is_command = matches!(op, Op::Call(_));
         match engine.submit(now, op) {
-            Ok(id) => self.pending.ops.insert(id, (ticket, started)),
+            Ok(id) => self.pending.ops.insert(id, (ticket, started, is_command)),
             Err(rejected) => self.refuse(now, ticket, started, rejected.why),
         }
     }
@@ -341,10 +343,12 @@ impl Front {
                 if let Some(gates) = self.gates.as_mut().filter(|gates| gates.awaits(op)) {
                     return gates.on_done(engine, now, op, result);
                 }
-                if result.is_err() {
+                let pending = self.pending.ops.remove(op);
+                // A command has finished even if its reply is an error, which lookups expect for a missing key.
+                if result.is_err() && !matches!((&pending, &result), (Some((.., true)), Err(OpError::Refused(_)))) {
                     self.count_failed(1);
                 }
-                if let Some((ticket, started)) = self.pending.ops.remove(op) {
+                if let Some((ticket, started, _)) = pending {
                     self.metrics.finish(started, result.is_ok(), now.mono);
                     self.completions.push(ticket, Completion::Op(result));
                 }

@@ -1,16 +1,13 @@
 // Calls the application's handlers, and reports how they end. The bridge decides everything else.
 
+import { AsyncResource } from 'node:async_hooks';
 import { performance } from 'node:perf_hooks';
-import * as timers from 'node:timers';
+import { scheduler } from 'node:timers/promises';
 
 import { Aborted, type ErrorCode, invalid } from './errors';
 import type { Event } from './events';
 import type { Body, NativeClient, Token } from './native';
 import { explain, Reject, Retry } from './verdicts';
-
-// Taken now, so that a test's fake timers do not stop the handlers.
-const { setImmediate } = timers;
-const now = performance.now.bind(performance);
 
 /** After starting handlers for this long, the event loop gets a turn for signals, sockets and acknowledgements. */
 const SLICE_MS = 5;
@@ -74,7 +71,7 @@ type Offer = Event<[runner: Token, details: never]>;
 export class Handlers {
   readonly #native: NativeClient;
   readonly #onOutcome: () => void;
-  readonly #adapters = new Map<Token, Adapter>();
+  readonly #runners = new Map<Token, (offer: Offer) => void>();
   readonly #running = new Map<Token, Call>();
   readonly #waiting: Offer[] = [];
   #sliceEnd = 0;
@@ -85,12 +82,15 @@ export class Handlers {
     this.#onOutcome = onOutcome;
   }
 
+  /** Each call of the handler gets its own copy of the present async context, so that `enterWith` affects no other. */
   add(runner: Token, adapter: Adapter): void {
-    this.#adapters.set(runner, adapter);
+    const scope = new AsyncResource('flota.runner');
+    const start = (offer: Offer): void => void new AsyncResource('flota.handler').runInAsyncScope(this.#run, this, adapter, offer);
+    this.#runners.set(runner, (offer) => scope.runInAsyncScope(start, undefined, offer));
   }
 
   remove(runner: Token): void {
-    this.#adapters.delete(runner);
+    this.#runners.delete(runner);
   }
 
   offer(event: Event): void {
@@ -110,17 +110,18 @@ export class Handlers {
     if (this.#isYielding || this.#waiting.length === 0) return;
     let started = 0;
     for (const offer of this.#waiting) {
-      if (now() > this.#sliceEnd && !(atLeastOne && started === 0)) break;
+      if (performance.now() > this.#sliceEnd && !(atLeastOne && started === 0)) break;
       started += 1;
-      const adapter = this.#adapters.get(offer.value[0]);
-      if (adapter !== undefined && this.#native.begin(offer.token)) void this.#run(adapter, offer);
+      const start = this.#runners.get(offer.value[0]);
+      if (start !== undefined && this.#native.begin(offer.token)) start(offer);
     }
     this.#waiting.splice(0, started);
     if (this.#waiting.length === 0) return;
     this.#isYielding = true;
-    setImmediate(() => {
+    // Unlike `setImmediate`, this is not stopped by a test's fake timers.
+    void scheduler.yield().then(() => {
       this.#isYielding = false;
-      this.#sliceEnd = now() + SLICE_MS;
+      this.#sliceEnd = performance.now() + SLICE_MS;
       this.startWaiting(true);
     });
   }

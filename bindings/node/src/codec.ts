@@ -11,7 +11,7 @@ import { Reject } from './verdicts';
 export type BodyOptions<T> = Optional<{
   /** The bodies are JSON (the default), strings in UTF-8, or Buffers. */
   format: 'json' | 'text' | 'bytes';
-  /** Checks or converts each received body, synchronously. If it throws, a job becomes a dead letter. */
+  /** Validates each received body synchronously, and returns its `data`. If it throws, a job becomes a dead letter. */
   parse: (value: unknown) => T;
 }>;
 

@@ -6,7 +6,7 @@ import type { Optional } from './options';
 export type Headers = Readonly<Record<string, string | undefined>>;
 
 /** A W3C trace context, in the form that OpenTelemetry's `propagation.inject` writes and `propagation.extract` reads. */
-export type Trace = Optional<{ traceparent: string; tracestate: string }>;
+export type Trace = Optional<{ traceparent: string; tracestate: string; baggage: string }>;
 
 export type MessageOptions = Optional<{
   /** Messages with the same key go to the same partition of the same broker, in order, while the fleet is stable. */
@@ -38,8 +38,8 @@ export class Message<T> {
 
   /** The sender's trace context, if it has sent a valid one. */
   get trace(): Trace | undefined {
-    const { traceparent = '', tracestate } = this.headers;
+    const { traceparent = '', tracestate, baggage } = this.headers;
     if (!addon.isTraceparent(traceparent)) return undefined;
-    return tracestate === undefined ? { traceparent } : { traceparent, tracestate };
+    return { traceparent, ...(tracestate && { tracestate }), ...(baggage && { baggage }) };
   }
 }

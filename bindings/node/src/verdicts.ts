@@ -47,7 +47,8 @@ export function explain(thrown: unknown): Explanation {
       chain.push(last.cause);
     }
     const verdict = chain.find((error) => error instanceof Reject || error instanceof Retry);
-    return { reason: chain.map(summarize).join(': ').slice(0, MAX_REASON), place: verdict ? '' : locate(thrown), verdict };
+    const reason = chain.map(summarize).join(': ').replace(/\n\s*/g, ' ').slice(0, MAX_REASON);
+    return { reason, place: verdict ? '' : locate(thrown), verdict };
   } catch {
     return { reason: 'a value that cannot be printed', place: '', verdict: undefined };
   }

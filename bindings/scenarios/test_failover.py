@@ -52,6 +52,18 @@ class Failover(Scenario):
         self.assertEqual(self.ledger.events("abort"), [])
         self.assert_settled()
 
+    def test_a_close_and_an_exit_fail_if_confirmed_sends_may_be_lost(self):
+        replica = self.start_replica(self.broker)
+        closing, exiting = self.actor("closing"), self.actor("exiting")
+        with replica.frozen():
+            for producer in closing, exiting:
+                producer.send(self.bodies(5))
+            self.ledger.wait("sent", 10)
+            self.broker.kill()
+            closing.do("close", options={"grace": "1s"})
+            self.assertEqual([closing.finish(), exiting.finish()], [1, 1])
+        self.assertEqual(self.ledger.events("closed"), [])
+
     def start_replica(self, primary):
         primary.call("CONFIG", "SET", "repl-diskless-sync-delay", 0)
         replica = Broker(self.start_redis("--replicaof", primary.host, primary.port))

@@ -1,6 +1,7 @@
 //! The client's thread, and the way of a request to it.
 
 use std::collections::HashMap;
+use std::io::Write;
 use std::mem;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,19 +26,19 @@ use crate::{Dialect, Failure, Token, closing, lock};
 /// This many staged commands go to the thread without a flush, so that the brokers work while the host stages more.
 const BURST: usize = 32;
 
-/// A client on its own thread. Dropping it has the effect of [`exit`](Self::exit).
+/// A client on its own thread. Dropping it has the effect of [`exit`](Self::exit), with the report on standard error.
 ///
 /// A method that returns a [`Token`] starts a request, which ends with an [event](Kind) that has this token.
 pub struct Bridge {
     pub(crate) shared: Arc<Shared>,
-    /// `None` after the exit.
-    thread: Mutex<Option<Thread>>,
+    /// `None` once the exit has begun.
+    outbox: Mutex<Option<Outbox>>,
+    thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-struct Thread {
+struct Outbox {
     staged: Vec<Command>,
     commands: UnboundedSender<Vec<Command>>,
-    handle: JoinHandle<()>,
 }
 
 enum Command {
@@ -96,13 +97,13 @@ impl Bridge {
             // A lookup of a host name may still block.
             runtime.shutdown_background();
         });
-        let thread = Thread { staged: Vec::new(), commands, handle: handle.map_err(Failure::system)? };
-        Ok(Self { shared, thread: Mutex::new(Some(thread)) })
+        let (outbox, thread) = (Outbox { staged: Vec::new(), commands }, handle.map_err(Failure::system)?);
+        Ok(Self { shared, outbox: Some(outbox).into(), thread: Some(thread).into() })
     }
 
     /// Passes the staged requests and outcomes to the thread. Call it at the end of each turn of the event loop.
     pub fn flush(&self) {
-        lock(&self.thread).iter_mut().for_each(Thread::flush);
+        lock(&self.outbox).iter_mut().for_each(Outbox::flush);
     }
 
     /// Returns the oldest batch of [events](crate::events), if there is one.
@@ -124,12 +125,16 @@ impl Bridge {
     /// Ends the thread, after [`close`](Self::close) or when the host's process exits. In the second case, it releases the
     /// messages of running handlers, and blocks for a few seconds if sends are outstanding.
     ///
-    /// The host then takes the last events, and reports the sends that have failed.
-    pub fn exit(&self) {
-        let Some(mut thread) = lock(&self.thread).take() else { return };
-        thread.flush();
-        drop(thread.commands);
-        let _ = thread.handle.join();
+    /// Returns a report if sends have failed whose events the host has not taken. It can still take them.
+    pub fn exit(&self) -> Option<String> {
+        self.begin_exit();
+        let _ = lock(&self.thread).take()?.join();
+        self.shared.events.take_losses().report()
+    }
+
+    /// Starts the [`exit`](Self::exit) without waiting, so that several clients can end at the same time.
+    pub fn begin_exit(&self) {
+        lock(&self.outbox).take().iter_mut().for_each(Outbox::flush);
     }
 
     pub(crate) fn request<T: Serialize + 'static, F>(
@@ -168,11 +173,11 @@ impl Bridge {
     }
 
     fn stage(&self, command: Command) -> Result<(), Failure> {
-        let mut thread = lock(&self.thread);
-        let thread = thread.as_mut().ok_or_else(|| Failure::new(ErrorKind::Closed, "the client is closed"))?;
-        thread.staged.push(command);
-        if thread.staged.len() >= BURST {
-            thread.flush();
+        let mut outbox = lock(&self.outbox);
+        let outbox = outbox.as_mut().ok_or_else(|| Failure::new(ErrorKind::Closed, "the client is closed"))?;
+        outbox.staged.push(command);
+        if outbox.staged.len() >= BURST {
+            outbox.flush();
         }
         Ok(())
     }
@@ -180,11 +185,13 @@ impl Bridge {
 
 impl Drop for Bridge {
     fn drop(&mut self) {
-        self.exit();
+        if let Some(report) = self.exit() {
+            let _ = writeln!(std::io::stderr(), "flota: {report} [sends_failed_at_exit]");
+        }
     }
 }
 
-impl Thread {
+impl Outbox {
     fn flush(&mut self) {
         if !self.staged.is_empty() {
             // The receiver lives as long as this sender.
@@ -207,7 +214,7 @@ impl Shared {
                 Some((address, why)) if why.detail.is_empty() => message += &format!("; {address}: {}", why.reason),
                 Some((address, why)) => message += &format!("; {address}: {}", why.detail),
                 None if fleet.is_empty() => message += "; none was found, so check the addresses or FLOTA_BROKERS",
-                None => message += "; the client's health gives the cause",
+                None => message += "; the log gives the cause, such as missing replicas or a lack of memory",
             }
         }
         Failure::of(error, self.dialect.translate(&message))

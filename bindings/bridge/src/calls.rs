@@ -1,18 +1,23 @@
 //! Calling and serving a service.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use flota_tokio::{ErrorKind, IntoAnswer, Payload, Request, Stopping, Verdict, call};
 
 use crate::bridge::Shared;
 use crate::handlers::{BLOCKED, Offer, Outcome};
-use crate::options::{Fields, consuming, sending};
+use crate::options::{Builder, Fields, consuming, sending};
 use crate::runners::Role;
 use crate::{Bridge, Failure, Token};
 
-/// A service, with the media type of its requests and replies.
-pub struct Service(flota_tokio::Service, &'static str);
+/// The settings of a service's callers and servers.
+pub struct Service {
+    service: flota_tokio::Service,
+    content_type: &'static str,
+    grace: Option<Duration>,
+}
 
 impl Bridge {
     /// Describes a service.
@@ -20,17 +25,19 @@ impl Bridge {
         call::Service::new(name).map_err(|error| Failure::new(ErrorKind::InvalidName, error))?;
         Fields::read(self.shared.dialect, options, |fields| {
             let service = self.shared.client.service(name).accept_binary();
-            Ok(Service(consuming::service(fields, service)?, sending::content_type(fields)?))
+            let grace = fields.duration("grace")?;
+            let service = consuming::service(fields, service)?.set(grace, flota_tokio::Service::grace);
+            Ok(Service { service, content_type: sending::content_type(fields)?, grace })
         })
     }
 
     /// Calls a service. The body of the result is the reply.
-    pub fn call(&self, Service(service, content_type): &Service, body: Bytes, options: &str) -> Result<Token, Failure> {
+    pub fn call(&self, to: &Service, body: Bytes, options: &str) -> Result<Token, Failure> {
         let (timeout, headers) = Fields::read(self.shared.dialect, options, |fields| {
             Ok((fields.of_host("signal").period("timeout")?, sending::headers(fields)?))
         })?;
-        let service = timeout.into_iter().fold(service.clone(), flota_tokio::Service::timeout);
-        let request = Payload::new(body).with_content_type(*content_type);
+        let service = to.service.clone().set(timeout, flota_tokio::Service::timeout);
+        let request = Payload::new(body).with_content_type(to.content_type);
         let request = headers.into_iter().fold(request, |request, (name, value)| request.with_header(name, value));
         self.query(async move |shared| match service.call_bytes(request).await {
             Ok(reply) => Ok(((), reply.into_body())),
@@ -39,11 +46,11 @@ impl Bridge {
     }
 
     /// Starts a server. The details of a request are its headers.
-    pub fn serve(&self, Service(service, content_type): &Service) -> Result<Token, Failure> {
+    pub fn serve(&self, Service { service, content_type, grace }: &Service) -> Result<Token, Failure> {
         let (shared, runner, content_type) = (Arc::clone(&self.shared), self.shared.token(), *content_type);
         let run = service
             .serve_cooperative(move |request, stop| handle(Arc::clone(&shared), runner, content_type, request, stop));
-        self.start(runner, Role::Server, run.stopper(), run)
+        self.start(runner, Role::Server, *grace, run.stopper(), run)
     }
 }
 

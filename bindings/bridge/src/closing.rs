@@ -10,16 +10,20 @@ use crate::runners::Role;
 use crate::{Bridge, Failure, Token};
 
 const CLOSE_GRACE: Duration = Duration::from_secs(10);
-/// With the 3 s that unconfirmed operations get afterwards, this is within the 10 s after which Docker kills a process.
 const EXIT_GRACE: Duration = Duration::from_secs(5);
+/// Covers the 3 s that unconfirmed operations get after the grace period, within the 10 s after which Docker kills a process.
+const EXIT_LIMIT: Duration = Duration::from_secs(9);
 
 impl Bridge {
     /// Stops all runners, finishes the sends, and closes the client. Resolves to the number of unfinished operations.
+    ///
+    /// Fails if confirmed sends may be lost, because nothing else would tell their sender.
     pub fn close(&self, options: &str) -> Result<Token, Failure> {
         let grace = Fields::read(self.shared.dialect, options, |fields| fields.duration("grace"))?;
-        let grace = grace.unwrap_or(CLOSE_GRACE);
+        let grace = grace.unwrap_or_else(|| self.shared.runners.longest_grace().max(CLOSE_GRACE));
         self.request(async move |shared| {
             let begun = Instant::now();
+            shared.log.take_doubt();
             // The client would cut a tick short, and refuse the sends that wait for room in its backlog.
             let prepare = async {
                 shared.runners.stop(|_, role| role == Role::Scheduler).await;
@@ -29,6 +33,9 @@ impl Bridge {
             shared.runners.on_close();
             let report = shared.client.clone().close(grace.saturating_sub(begun.elapsed())).await;
             finish(&shared).await;
+            if let Some(doubt) = shared.log.take_doubt() {
+                return Err(Failure::ambiguous(doubt));
+            }
             report.map(|report| report.failed).map_err(|stopped| shared.failure(&stopped.into()))
         })
     }
@@ -44,9 +51,13 @@ pub(crate) async fn exit(shared: &Shared) {
         shared.backlog.emptied().await;
         let _ = shared.client.verify_sends().await;
     };
-    let _ = timeout(EXIT_GRACE, async { tokio::join!(stopped, sent) }).await;
-    let _ = shared.client.clone().close(Duration::ZERO).await;
-    finish(shared).await;
+    let closed = async {
+        let _ = timeout(EXIT_GRACE, async { tokio::join!(stopped, sent) }).await;
+        let _ = shared.client.clone().close(Duration::ZERO).await;
+        finish(shared).await;
+    };
+    // A close that has begun earlier keeps its own grace period.
+    let _ = timeout(EXIT_LIMIT, closed).await;
 }
 
 /// Waits for the last events of a client that has stopped.

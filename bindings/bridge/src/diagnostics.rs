@@ -16,6 +16,7 @@ use tracing::span::{Attributes, Id, Record};
 
 use crate::bridge::Shared;
 use crate::events::{Events, Kind};
+use crate::losses::Losses;
 use crate::options::Fields;
 use crate::{Bridge, Dialect, Failure, Token, lock};
 
@@ -45,19 +46,32 @@ impl Bridge {
 }
 
 /// The client's diagnostics, on their way to the host.
-pub(crate) struct Log(tokio::sync::Mutex<Diagnostics>);
+pub(crate) struct Log {
+    diagnostics: tokio::sync::Mutex<Diagnostics>,
+    doubt: Mutex<Option<String>>,
+}
 
 impl Log {
     pub(crate) fn new(client: &Client) -> Self {
-        Self(client.diagnostics().into())
+        Self { diagnostics: client.diagnostics().into(), doubt: Mutex::default() }
     }
 
     /// Forwards diagnostics until the client has stopped. A second call ends after the first.
     pub(crate) async fn forward(&self, events: &Events, dialect: Dialect) {
-        let mut diagnostics = self.0.lock().await;
+        let mut diagnostics = self.diagnostics.lock().await;
         while let Some(diagnostic) = diagnostics.next().await {
+            if diagnostic.code() == "sends_possibly_lost" {
+                let report = dialect.translate(&diagnostic.to_string());
+                events.note(Losses::doubted(report.clone()));
+                *lock(&self.doubt) = Some(report);
+            }
             events.push(Kind::Log, Token(0), describe(&diagnostic, dialect), b"");
         }
+    }
+
+    /// Returns the latest report since the last call that confirmed sends may be lost.
+    pub(crate) fn take_doubt(&self) -> Option<String> {
+        lock(&self.doubt).take()
     }
 }
 

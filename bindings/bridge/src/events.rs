@@ -5,11 +5,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::Serialize;
 use tokio::sync::Notify;
 
+use crate::losses::Losses;
 use crate::{Token, lock};
 
 /// A batch takes no more events once it has this size, because hosts limit the size of a buffer.
@@ -34,20 +34,28 @@ pub enum Kind {
 
 #[derive(Default)]
 pub(crate) struct Events {
-    batches: Mutex<VecDeque<Batch>>,
+    queue: Mutex<Queue>,
     filled: Notify,
-    taken: AtomicU64,
+}
+
+#[derive(Default)]
+struct Queue {
+    batches: VecDeque<Batch>,
+    taken: u64,
+    /// The losses that the next event reports.
+    noted: Option<Losses>,
 }
 
 #[derive(Default)]
 struct Batch {
     bodies: Vec<u8>,
     json: Vec<u8>,
+    losses: Losses,
 }
 
 impl Events {
     pub(crate) fn push(&self, kind: Kind, token: Token, value: impl Serialize, body: &[u8]) {
-        let mut batches = lock(&self.batches);
+        let Queue { batches, noted, .. } = &mut *lock(&self.queue);
         if batches.is_empty() {
             self.filled.notify_one();
         }
@@ -58,16 +66,19 @@ impl Events {
         batch.json.push(if batch.json.is_empty() { b'[' } else { b',' });
         serde_json::to_writer(&mut batch.json, &(kind as u8, token.0, body.len(), value)).expect("plain values");
         batch.bodies.extend_from_slice(body);
+        if let Some(losses) = noted.take() {
+            batch.losses.add(losses);
+        }
     }
 
     pub(crate) fn take(&self) -> Option<Vec<u8>> {
-        let mut batches = lock(&self.batches);
-        let Batch { mut bodies, mut json } = batches.pop_front()?;
-        if !batches.is_empty() {
+        let mut queue = lock(&self.queue);
+        let Batch { mut bodies, mut json, .. } = queue.batches.pop_front()?;
+        queue.taken += 1;
+        if !queue.batches.is_empty() {
             self.filled.notify_one();
         }
-        drop(batches);
-        self.taken.fetch_add(1, Ordering::Relaxed);
+        drop(queue);
         json.push(b']');
         json.extend(u32::try_from(json.len()).expect("less than 4 GiB of JSON").to_le_bytes());
         bodies.extend(json);
@@ -76,7 +87,19 @@ impl Events {
 
     /// The number of batches that the host has taken.
     pub(crate) fn taken(&self) -> u64 {
-        self.taken.load(Ordering::Relaxed)
+        lock(&self.queue).taken
+    }
+
+    /// Remembers losses until the host takes the next event, which reports them.
+    pub(crate) fn note(&self, losses: Losses) {
+        lock(&self.queue).noted.get_or_insert_default().add(losses);
+    }
+
+    pub(crate) fn take_losses(&self) -> Losses {
+        let (Queue { batches, noted, .. }, mut all) = (&mut *lock(&self.queue), Losses::default());
+        let queued = batches.iter_mut().map(|batch| std::mem::take(&mut batch.losses));
+        queued.chain(noted.take()).for_each(|losses| all.add(losses));
+        all
     }
 
     /// Calls `wake` for each batch. As a task, this runs after the tasks that are ready, so their events share the batch.

@@ -42,6 +42,14 @@ impl Failure {
         Self { code: kind.code(), message: message.to_string(), may_have_taken_effect: false }
     }
 
+    pub(crate) fn ambiguous(message: String) -> Self {
+        Self { code: ErrorKind::Ambiguous.code(), message, may_have_taken_effect: true }
+    }
+
+    pub(crate) fn message(&self) -> &str {
+        &self.message
+    }
+
     pub(crate) fn of(error: &Error, message: String) -> Self {
         Self { code: error.kind().code(), message, may_have_taken_effect: error.may_have_taken_effect() }
     }

@@ -15,6 +15,7 @@ pub mod events;
 mod failure;
 mod handlers;
 mod listeners;
+mod losses;
 mod options;
 mod runners;
 mod sends;
@@ -30,10 +31,10 @@ pub use calls::Service;
 pub use dialect::Dialect;
 pub use failure::Failure;
 pub use flota_model::embedded::Fleet as TestBrokers;
-pub use flota_tokio::{Group, MessageId, Pool, Trace};
+pub use flota_tokio::{MessageId, Pool, Trace};
 pub use handlers::Outcome;
 pub use listeners::Listener;
-pub use runners::Recurring;
+pub use runners::{Group, Recurring};
 pub use sends::Destination;
 
 /// Identifies a request, a runner or one call of a handler. Never reused within a [`Bridge`].

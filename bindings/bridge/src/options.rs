@@ -172,6 +172,12 @@ impl Fields {
         self.unknown().unwrap_or_else(|| Failure::invalid(format!("the option {} is required", self.name(name))))
     }
 
+    /// Like [`missing`](Self::missing), for an option that another one needs.
+    pub(crate) fn needs(&self, name: &str, other: &str) -> Failure {
+        let (name, other) = (self.name(name), self.name(other));
+        self.unknown().unwrap_or_else(|| Failure::invalid(format!("the option {name} needs the option {other}")))
+    }
+
     pub(crate) fn name(&self, name: &str) -> String {
         format!("{}{}", self.path, self.dialect.spell(name))
     }
@@ -210,7 +216,7 @@ impl Fields {
 }
 
 /// Applies the options that were given to a builder.
-trait Builder: Sized {
+pub(crate) trait Builder: Sized {
     fn set<T>(self, value: Option<T>, setter: impl FnOnce(Self, T) -> Self) -> Self {
         if let Some(value) = value { setter(self, value) } else { self }
     }

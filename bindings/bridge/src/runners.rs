@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::future::pending;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use flota_tokio::{Error, ErrorKind, Group, Job, Message, Pool, Stopper, Stopping, Verdict};
+use flota_tokio::{Error, ErrorKind, Job, Message, Pool, Stopper, Stopping, Verdict};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
@@ -14,8 +14,11 @@ use crate::bridge::Shared;
 use crate::diagnostics::warning;
 use crate::events::Kind;
 use crate::handlers::{BLOCKED, Offer, Outcome};
-use crate::options::{Fields, consuming, sending};
+use crate::options::{Builder, Fields, consuming, sending};
 use crate::{Bridge, Destination, Failure, Token};
+
+/// A consumer's settings, with its grace period if the host has set one.
+pub struct Group(pub(crate) flota_tokio::Group, Option<Duration>);
 
 /// A recurring job, with the key and the headers of its messages.
 pub struct Recurring(flota_tokio::Recurring, Message);
@@ -24,7 +27,10 @@ impl Bridge {
     /// Describes a consumer of `topic`.
     pub fn group(&self, topic: &Destination, name: &str, options: &str, pool: Option<&Pool>) -> Result<Group, Failure> {
         let group = topic.topic()?.group(sending::name(name)?);
-        Fields::read(self.shared.dialect, options, |fields| consuming::group(fields, group, pool))
+        Fields::read(self.shared.dialect, options, |fields| {
+            let grace = fields.duration("grace")?;
+            Ok(Group(consuming::group(fields, group, pool)?.set(grace, flota_tokio::Group::grace), grace))
+        })
     }
 
     /// Creates handler slots that several groups share.
@@ -33,10 +39,10 @@ impl Bridge {
     }
 
     /// Starts a consumer. The details of a job are `[id, key, headers, attempt, partition, fence]`.
-    pub fn consume(&self, group: &Group) -> Result<Token, Failure> {
+    pub fn consume(&self, Group(group, grace): &Group) -> Result<Token, Failure> {
         let (shared, runner) = (Arc::clone(&self.shared), self.shared.token());
         let run = group.run_cooperative(move |job, stopping| handle(Arc::clone(&shared), runner, job, stopping));
-        self.start(runner, Role::Consumer, run.stopper(), run)
+        self.start(runner, Role::Consumer, *grace, run.stopper(), run)
     }
 
     /// Describes a recurring job of `topic`.
@@ -51,7 +57,7 @@ impl Bridge {
     pub fn schedule(&self, Recurring(recurring, message): &Recurring) -> Result<Token, Failure> {
         let (shared, runner, message) = (Arc::clone(&self.shared), self.shared.token(), message.clone());
         let run = recurring.runner(move |tick| build(Arc::clone(&shared), runner, tick, message.clone()));
-        self.start(runner, Role::Scheduler, run.stopper(), run)
+        self.start(runner, Role::Scheduler, None, run.stopper(), run)
     }
 
     /// Stops runners. Servers stop last, because the other handlers may call them.
@@ -68,10 +74,14 @@ impl Bridge {
         &self,
         token: Token,
         role: Role,
+        grace: Option<Duration>,
         stopper: Stopper,
         run: impl Future<Output = Result<(), Error>> + Send + 'static,
     ) -> Result<Token, Failure> {
-        self.shared.runners.0.send_modify(|all| _ = all.insert(token, Runner { role, stopper, state: State::Running }));
+        self.shared
+            .runners
+            .0
+            .send_modify(|all| _ = all.insert(token, Runner { role, grace, stopper, state: State::Running }));
         let registration = Registration(Arc::clone(&self.shared), token);
         self.request_as(token, async move {
             let (result, Registration(shared, _)) = (run.await, &registration);
@@ -131,6 +141,7 @@ pub(crate) struct Runners(watch::Sender<HashMap<Token, Runner>>);
 
 struct Runner {
     role: Role,
+    grace: Option<Duration>,
     stopper: Stopper,
     state: State,
 }
@@ -165,6 +176,10 @@ impl Runners {
         });
         let mut changes = self.0.subscribe();
         Box::pin(async move { drop(changes.wait_for(|all| !chosen.iter().any(|token| all.contains_key(token))).await) })
+    }
+
+    pub(crate) fn longest_grace(&self) -> Duration {
+        self.0.borrow().values().filter_map(|runner| runner.grace).max().unwrap_or_default()
     }
 
     pub(crate) fn on_close(&self) {

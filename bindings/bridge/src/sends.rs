@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use flota_tokio::config::Limits;
 use flota_tokio::topic::TopicSpec;
-use flota_tokio::{Broadcast, ErrorKind, Message, Stored, Topic};
+use flota_tokio::{Broadcast, Error, ErrorKind, Message, Stored, Topic};
 use serde::{Serialize, Serializer};
 
 use crate::bridge::Shared;
+use crate::losses::Losses;
 use crate::options::{Fields, sending};
 use crate::{Bridge, Failure, Token};
 
@@ -60,13 +61,13 @@ impl Bridge {
     /// Sends a message. Resolves to its id.
     pub fn send(&self, to: &Destination, body: Bytes, options: &str) -> Result<Token, Failure> {
         let (message, target) = (self.message(to, body, options)?, Arc::clone(&to.0));
-        let room = Room::take(&self.shared, std::iter::once(message.len()))?;
+        let mut room = Room::take(&self.shared, std::iter::once(message.len()))?;
         self.request_as(self.shared.token(), async move {
             let result = match &*target {
                 Target::Topic(topic) => topic.send(message).await,
                 Target::Channel(channel) => channel.publish(message).await,
             };
-            result.map(Sent::Stored).map_err(|error| room.shared.failure(&error))
+            room.finish(result)
         })
     }
 
@@ -78,14 +79,13 @@ impl Bridge {
     ) -> Result<Token, Failure> {
         let messages =
             messages.map(|(body, options)| self.message(to, body, options)).collect::<Result<Vec<_>, _>>()?;
-        let (room, target) = (Room::take(&self.shared, messages.iter().map(Message::len))?, Arc::clone(&to.0));
+        let (mut room, target) = (Room::take(&self.shared, messages.iter().map(Message::len))?, Arc::clone(&to.0));
         self.request_as(self.shared.token(), async move {
             let results = match &*target {
                 Target::Topic(topic) => topic.send_all(messages).await,
                 Target::Channel(channel) => channel.publish_all(messages).await,
             };
-            let failed = |error| Sent::Failed(room.shared.failure(&error));
-            Ok(results.into_iter().map(|result| result.map_or_else(failed, Sent::Stored)).collect::<Vec<_>>())
+            Ok(results.into_iter().map(|result| room.finish(result).unwrap_or_else(Sent::Failed)).collect::<Vec<_>>())
         })
     }
 
@@ -161,11 +161,12 @@ impl Backlog {
 struct Room {
     shared: Arc<Shared>,
     bytes: u64,
+    unfinished: usize,
 }
 
 impl Room {
     /// One request counts as at most half of the limit, so that a large batch fits and leaves room for other senders.
-    fn take(shared: &Arc<Shared>, sizes: impl Iterator<Item = usize>) -> Result<Self, Failure> {
+    fn take(shared: &Arc<Shared>, sizes: impl ExactSizeIterator<Item = usize>) -> Result<Self, Failure> {
         let Backlog { bytes: used, max_bytes, .. } = &shared.backlog;
         if used.load(Ordering::Relaxed) >= *max_bytes {
             let option = shared.dialect.spell("pending_bytes");
@@ -173,14 +174,24 @@ impl Room {
                 format!("not sent: unfinished sends fill {max_bytes} bytes (option {option}); await them first");
             return Err(Failure::new(ErrorKind::Overloaded, message));
         }
+        let unfinished = sizes.len();
         let bytes = sizes.map(|size| size as u64 + OVERHEAD_BYTES).sum::<u64>().min(max_bytes.div_ceil(2));
         used.fetch_add(bytes, Ordering::Relaxed);
-        Ok(Self { shared: Arc::clone(shared), bytes })
+        Ok(Self { shared: Arc::clone(shared), bytes, unfinished })
+    }
+
+    fn finish(&mut self, result: Result<Stored, Error>) -> Result<Sent, Failure> {
+        self.unfinished -= 1;
+        let result = result.map(Sent::Stored).map_err(|error| self.shared.failure(&error));
+        result.inspect_err(|failure| self.shared.events.note(Losses::failed(1, failure.message())))
     }
 }
 
 impl Drop for Room {
     fn drop(&mut self) {
+        if self.unfinished > 0 {
+            self.shared.events.note(Losses::failed(self.unfinished, "no broker has confirmed it in time"));
+        }
         self.shared.backlog.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

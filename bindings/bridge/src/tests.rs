@@ -47,7 +47,7 @@ fn a_panic_fails_only_its_own_operation() {
     assert_eq!(Failure::catch::<()>(|| panic!("a bug")).expect_err("a panic").to_json(), expected.to_string());
     assert_eq!(host.result(bridge.request::<(), _>(async |_| panic!("a bug"))), Err(expected.clone()));
     let stopper = bridge.shared.client.topic("t").group("g").run(async |_| ()).stopper();
-    let runner = bridge.start(bridge.shared.token(), Role::Consumer, stopper, async { panic!("a bug") });
+    let runner = bridge.start(bridge.shared.token(), Role::Consumer, None, stopper, async { panic!("a bug") });
     assert_eq!(host.result(runner), Err(expected));
 
     let topic = bridge.topic("t", "").expect("a topic");

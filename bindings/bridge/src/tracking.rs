@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use flota_tokio::{Cancellation, Group, JobStatus};
+use flota_tokio::{Cancellation, JobStatus};
 
 use crate::options::Fields;
-use crate::{Bridge, Destination, Failure, Token};
+use crate::{Bridge, Destination, Failure, Group, Token};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -13,7 +13,7 @@ impl Bridge {
     /// Resolves to `[state, is final, is partial, attempt, progress, error]`, with the job's result as the body. With
     /// `wait_options`, it first waits for a final state.
     pub fn status(&self, group: &Group, id: &str, wait_options: Option<&str>) -> Result<Token, Failure> {
-        let (group, id) = (group.clone(), id.parse().map_err(Failure::invalid)?);
+        let (group, id) = (group.0.clone(), id.parse().map_err(Failure::invalid)?);
         let timeout = |fields: &mut Fields| Ok(fields.of_host("signal").duration("timeout")?.unwrap_or(WAIT_TIMEOUT));
         let timeout = wait_options.map(|options| Fields::read(self.shared.dialect, options, timeout)).transpose()?;
         self.query(async move |shared| {

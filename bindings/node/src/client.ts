@@ -4,15 +4,12 @@ import { MessageChannel } from 'node:worker_threads';
 
 import { type Failure, type Purpose, toError } from './errors';
 import { type Event, Kind, NO_BODY, takeEvents } from './events';
+import { openClients } from './exit';
 import { Handlers } from './handlers';
-import { type Diagnostic, type Log, toStandardError } from './log';
+import type { Diagnostic, Log } from './log';
 import { addon, checked, type NativeClient, type Token } from './native';
 
-// Taken now, so that a test's fake timers do not stop the client.
-const nextTick = process.nextTick.bind(process);
-
 interface Pending {
-  readonly purpose: Purpose;
   readonly end: (event: Event) => void;
   readonly items: Event[] | undefined;
 }
@@ -25,9 +22,6 @@ export interface RequestOptions {
 }
 
 export class Client {
-  static readonly #open = new Set<Client>();
-  static readonly #exitAll = (): void => Client.#open.forEach((client) => client.#exit());
-
   readonly native: NativeClient;
   readonly handlers: Handlers;
   readonly #pending = new Map<Token, Pending>();
@@ -39,39 +33,45 @@ export class Client {
     this.native = checked(() => new addon.Client(options, env, () => this.#receive()));
     this.handlers = new Handlers(this.native, () => this.#flushSoon());
     this.#anchor = new MessageChannel().port1;
-    if (Client.#open.size === 0) process.on('exit', Client.#exitAll);
-    Client.#open.add(this);
+    openClients.add(this);
   }
 
   get isClosed(): boolean {
-    return !Client.#open.has(this);
+    return !openClients.has(this);
   }
 
   /** Starts a request at once, and returns its result. An error is created here, so that its stack has the caller. */
   async request<Value>(start: (native: NativeClient) => Token, options?: RequestOptions): Promise<Event<Value>> {
     const purpose = options?.purpose ?? 'other';
     const token = checked(() => start(this.native), purpose);
-    const ended = this.outcome(token, purpose, options?.items);
+    const ended = this.outcome(token, options?.items);
     const event = await (options?.signal ? this.#abortable(token, ended, options.signal) : ended);
     if (event.kind === Kind.Rejected) throw toError(event.value as Failure, purpose);
     return event as Event<Value>;
   }
 
   /** Returns the event that ends a request, whether or not it has succeeded. */
-  outcome(token: Token, purpose: Purpose, items?: Event[]): Promise<Event> {
+  outcome(token: Token, items?: Event[]): Promise<Event> {
     if (this.#pending.size === 0) this.#anchor.ref();
     this.#flushSoon();
-    return new Promise((end) => this.#pending.set(token, { purpose, end, items }));
+    return new Promise((end) => this.#pending.set(token, { end, items }));
   }
 
   /** Returns the number of operations that did not finish. Throws at once if an option is wrong. */
   close(options: string): Promise<number> {
     const token = checked(() => this.native.close(options));
-    return this.request<number>(() => token).then(({ value }) => value).finally(() => {
-      this.#end().forEach((event) => this.#dispatch(event));
+    return this.request<number>(() => token, { purpose: 'send' }).then(({ value }) => value).finally(() => {
+      this.#end().events.forEach((event) => this.#dispatch(event));
       for (const token of this.#pending.keys()) this.#abandon(token);
       this.handlers.abandon();
     });
+  }
+
+  /** Ends the client while the process exits. Returns a report if sends have failed. */
+  exit(): string | null {
+    const { events, losses } = this.#end();
+    for (const event of events) if (event.kind === Kind.Log) this.#dispatch(event);
+    return losses;
   }
 
   async #abortable(token: Token, ended: Promise<Event>, signal: AbortSignal): Promise<Event> {
@@ -88,11 +88,11 @@ export class Client {
     this.#dispatch({ kind: Kind.Rejected, token, value: ['closed', 'the client is closed', true], body: NO_BODY });
   }
 
-  /** A tick runs after all ready promise callbacks, so their requests and outcomes share one wake-up of the thread. */
+  /** The promise callbacks that are ready run first, and share one wake-up of the thread. Fake timers would stop `nextTick`. */
   #flushSoon(): void {
     if (this.#isFlushDue) return;
     this.#isFlushDue = true;
-    nextTick(() => {
+    void Promise.resolve().then(() => {
       this.#isFlushDue = false;
       this.native.flush();
     });
@@ -119,33 +119,13 @@ export class Client {
     }
   }
 
-  /** Ends the thread, and returns its last events. */
-  #end(): Event[] {
-    Client.#open.delete(this);
-    if (Client.#open.size === 0) process.off('exit', Client.#exitAll);
-    this.native.exit();
+  /** Ends the thread. Returns its last events, and a report of the failed sends among them. */
+  #end(): { events: Event[]; losses: string | null } {
+    openClients.delete(this);
+    const losses = this.native.exit();
     this.#anchor.close();
     const batches = [];
     for (let batch; (batch = takeEvents(this.native)).length > 0; ) batches.push(batch);
-    return batches.flat();
-  }
-
-  /** No promise can report a failed send any more, and a logger may need the event loop, so the exit status reports it. */
-  #exit(): void {
-    const causes: string[] = [];
-    for (const { kind, token, value } of this.#end()) {
-      if (kind === Kind.Log) {
-        const diagnostic = value as Diagnostic;
-        this.log.report(diagnostic);
-        if (diagnostic.code === 'sends_possibly_lost') causes.push(diagnostic.message);
-      } else if (this.#pending.get(token)?.purpose === 'send') {
-        const results = (kind === Kind.Rejected ? [value] : [value].flat()) as (string | Failure)[];
-        for (const result of results) if (typeof result !== 'string') causes.push(result[1]);
-      }
-    }
-    if (causes.length === 0) return;
-    const message = `${causes.length} send(s) failed while the process was exiting, the first with: ${causes[0]}`;
-    toStandardError({ level: 'error', code: 'sends_failed_at_exit', message });
-    process.exitCode ||= 1;
+    return { events: batches.flat(), losses };
   }
 }

@@ -62,8 +62,8 @@ export class BulkError extends FlotaError {
   }
 }
 
-/** What a request does, which decides the class of its errors. */
-export type Purpose = 'send' | 'call' | 'other';
+/** Only the errors of sends and calls tell by their class whether a repeat is safe. */
+export type Purpose = 'send' | 'other';
 
 /** An error of the bridge. */
 export type Failure = [code: ErrorCode, message: string, mayHaveTakenEffect: boolean];

@@ -96,7 +96,7 @@ export class Fleet {
   }
 
   /** Returns a work queue, which is created on first use. A name has 1 to 100 characters from `A-Z a-z 0-9 . _ -`. */
-  topic<T = unknown>(name: string, options?: TopicOptions<T>): Topic<T> {
+  topic<T = unknown, Sent = T>(name: string, options?: TopicOptions<T>): Topic<T, Sent> {
     return new Topic(this.#client, name, this.#open('topic', name, options), new Codec(options));
   }
 
@@ -134,7 +134,10 @@ export class Fleet {
     return { status, isLive, isReady, reasons };
   }
 
-  /** Stops all runners and listeners. Running handlers and unfinished sends have the `grace` period, 10 s by default. */
+  /**
+   * Stops all runners and listeners. Running handlers and unfinished sends have the `grace` period, by default 10 s or the longest
+   * of a runner. Rejects with `Ambiguous` if a failed primary may have lost messages that it had confirmed.
+   */
   async close(options?: Optional<{ grace: Duration }>): Promise<CloseReport> {
     return { failed: await (this.#closed ??= this.#client.close(encodeOptions(options))) };
   }

@@ -51,6 +51,6 @@ function toLine({ code, message }: Diagnostic): string {
 }
 
 /** Keeps the text of a message from starting a line or controlling the terminal. */
-function escape(text: string): string {
+export function escape(text: string): string {
   return text.replace(/[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu, (char) => `\\u{${char.charCodeAt(0).toString(16)}}`);
 }

@@ -14,7 +14,8 @@ export interface NativeClient {
   flush(): void;
   take(space: Buffer, offset: number): number | Buffer;
   abort(request: Token): void;
-  exit(): void;
+  beginExit(): void;
+  exit(): string | null;
   close(options: string): Token;
   ready(options: string): Token;
   health(): Token;

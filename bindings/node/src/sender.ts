@@ -5,38 +5,92 @@ import { Writable } from 'node:stream';
 import type { Client } from './client';
 import type { Codec } from './codec';
 import { BulkError, type Failure, FlotaError, invalid, toError } from './errors';
+import { type Event, Kind } from './events';
+import { noteRefusal, waitingStreams } from './exit';
 import type { Stored } from './message';
-import { checked, type Destination } from './native';
+import { type Body, checked, type Destination, type Token } from './native';
 import { describe, encodeOptions } from './options';
 
 /** The options of all messages, or a function that returns those of each. */
 export type EachOptions<T, Options> = Options | ((data: T) => Options | undefined);
 
-const SEND = { purpose: 'send' } as const;
-/** The messages that a stream buffers before it asks its source to wait. */
-const HIGH_WATER_MARK = 512;
+/** A stream asks its source to wait while this many messages or bytes are unconfirmed. */
+const STREAM_MESSAGES = 512;
+const STREAM_BYTES = 16 << 20;
 
 export class Sender<T, Options extends object> {
   readonly #client: Client;
   readonly #to: Destination;
-  readonly #codec: Codec<T>;
+  readonly #codec: Codec<unknown>;
 
-  constructor(client: Client, to: Destination, codec: Codec<T>) {
+  constructor(client: Client, to: Destination, codec: Codec<unknown>) {
     this.#client = client;
     this.#to = to;
     this.#codec = codec;
   }
 
   async send(data: T, options: Options | undefined): Promise<Stored> {
-    const body = this.#codec.encode(data);
-    const json = encodeOptions(options) || undefined;
-    // `request` would cost a further promise for each message.
-    const { value } = await this.#client.outcome(checked(() => this.#client.native.send(this.#to, body, json), 'send'), 'send');
+    const { native } = this.#client;
+    const { value } = await this.#start(() => native.send(this.#to, this.#codec.encode(data), encodeOptions(options) || undefined));
     if (typeof value !== 'string') throw toError(value as Failure, 'send');
     return { id: value };
   }
 
   async sendAll(items: Iterable<T>, options: EachOptions<T, Options> | undefined): Promise<Stored[]> {
+    const { kind, value } = await this.#start(() => this.#client.native.sendAll(this.#to, ...this.#encodeAll(items, options)));
+    if (kind === Kind.Rejected) throw toError(value as Failure, 'send');
+    const results = (value as (string | Failure)[]).map((it) => (typeof it === 'string' ? { id: it } : toError(it, 'send')));
+    const failure = results.find((result) => result instanceof FlotaError);
+    if (failure !== undefined) throw new BulkError(failure, results);
+    return results as Stored[];
+  }
+
+  writable(options: EachOptions<T, Options> | undefined): Writable {
+    let [messages, bytes] = [0, 0];
+    let onConfirmed: (() => void) | undefined;
+    const when = (isMet: () => boolean, done: () => void): void => {
+      onConfirmed = isMet() ? undefined : () => when(isMet, done);
+      if (onConfirmed !== undefined) return void waitingStreams.add(stream);
+      waitingStreams.delete(stream);
+      done();
+    };
+    const write = async (data: T, done: () => void): Promise<void> => {
+      let size = 0;
+      const outcome = this.#start(() => {
+        const body = this.#codec.encode(data);
+        size = body.length;
+        const json = typeof options === 'function' ? encodeOptions(options(data)) : encodeShared(options);
+        return this.#client.native.send(this.#to, body, json);
+      });
+      [messages, bytes] = [messages + 1, bytes + size];
+      when(() => messages < STREAM_MESSAGES && bytes < STREAM_BYTES, done);
+      const { kind, value } = await outcome;
+      if (kind === Kind.Rejected) return void stream.destroy(toError(value as Failure, 'send'));
+      [messages, bytes] = [messages - 1, bytes - size];
+      if (!stream.destroyed) onConfirmed?.();
+    };
+    const stream = new Writable({
+      objectMode: true,
+      write: (data: T, _, done) => void write(data, done).catch(done),
+      final: (done) => when(() => messages === 0, done),
+      destroy(error, done) {
+        waitingStreams.delete(this);
+        done(error);
+      },
+    });
+    return stream;
+  }
+
+  #start(request: () => Token): Promise<Event> {
+    try {
+      return this.#client.outcome(checked(request, 'send'));
+    } catch (error) {
+      noteRefusal(error);
+      throw error;
+    }
+  }
+
+  #encodeAll(items: Iterable<T>, options: EachOptions<T, Options> | undefined): [Body[], string[]] {
     // A string or a Buffer would become a message for each character or byte.
     if (typeof items !== 'object' || ArrayBuffer.isView(items) || typeof items?.[Symbol.iterator] !== 'function') {
       throw invalid(`the messages must be an array or another synchronous iterable, not ${describe(items)}`);
@@ -44,21 +98,11 @@ export class Sender<T, Options extends object> {
     const json = typeof options === 'function' ? [] : [encodeShared(options)];
     const bodies = Array.from(items, (data) => {
       if (typeof options === 'function') json.push(encodeOptions(options(data)));
-      return this.#codec.encode(data);
+      const body = this.#codec.encode(data);
+      // A generator may reuse its buffer.
+      return typeof body === 'string' || Array.isArray(items) ? body : Buffer.from(body);
     });
-    const { value } = await this.#client.request<(string | Failure)[]>((native) => native.sendAll(this.#to, bodies, json), SEND);
-    const results = value.map((result) => (typeof result === 'string' ? { id: result } : toError(result, 'send')));
-    const failure = results.find((result) => result instanceof FlotaError);
-    if (failure !== undefined) throw new BulkError(failure, results);
-    return results as Stored[];
-  }
-
-  writable(options: EachOptions<T, Options> | undefined): Writable {
-    return new Writable({
-      objectMode: true,
-      highWaterMark: HIGH_WATER_MARK,
-      writev: (chunks, done) => void this.sendAll(chunks.map(({ chunk }) => chunk as T), options).then(() => done(), done),
-    });
+    return [bodies, json];
   }
 }
 

@@ -64,7 +64,7 @@ export class Service<T = unknown, Reply = unknown> {
   /** Returns the reply. Rejects with `CallFailed`, `NotSent`, or `Ambiguous`, whose code is `no_answer` after the timeout. */
   async call(data: T, options?: CallOptions): Promise<Reply> {
     const [request, json, signal] = [this.#requests.encode(data), encodeOptions(options, 'signal'), signalOf(options)];
-    const { body } = await this.#client.request((native) => native.call(this.#handle, request, json), { purpose: 'call', signal });
+    const { body } = await this.#client.request((native) => native.call(this.#handle, request, json), { purpose: 'send', signal });
     try {
       return this.#replies.decode(body);
     } catch (error) {

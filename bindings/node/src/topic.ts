@@ -66,7 +66,10 @@ export type RecurOptions = MessageOptions & Optional<{
 }>;
 
 export interface Recurring<T> {
-  /** Starts to send what `build` returns for each tick, or `null`. Any number of processes together send each tick once. */
+  /**
+   * Starts to send what `build` returns for each tick. Without it, the body is `null`. Any number of processes together send each
+   * tick once. If `build` throws or takes over 30 s, that is logged and it is called again. A stop waits for it.
+   */
   run(build?: (tick: Date) => T | PromiseLike<T>): Runner;
 }
 
@@ -112,27 +115,27 @@ export class Stream<T = unknown> {
   }
 }
 
-/** A work queue that spans the fleet. */
-export class Topic<T = unknown> extends Stream<T> {
-  readonly #sender = new Sender<T, SendOptions>(this.client, this.handle, this.codec);
+/** A work queue that spans the fleet. If `parse` converts the bodies, give their type before that as `Sent`. */
+export class Topic<T = unknown, Sent = T> extends Stream<T> {
+  readonly #sender = new Sender<Sent, SendOptions>(this.client, this.handle, this.codec);
 
   /** Resolves once a broker has stored the message. Rejects with `InvalidInput`, `NotSent` or `Ambiguous`. */
-  send(data: T, options?: SendOptions): Promise<Stored> {
+  send(data: Sent, options?: SendOptions): Promise<Stored> {
     return this.#sender.send(data, options);
   }
 
   /** Sends many messages in order. If any fails, it rejects with a `BulkError` once all have their result. */
-  sendAll(items: Iterable<T>, options?: EachOptions<T, SendOptions>): Promise<Stored[]> {
+  sendAll(items: Iterable<Sent>, options?: EachOptions<Sent, SendOptions>): Promise<Stored[]> {
     return this.#sender.sendAll(items, options);
   }
 
   /** Returns an object stream for large or endless input: `await pipeline(rows, topic.writable())`. A failed send ends it. */
-  writable(options?: EachOptions<T, SendOptions>): Writable {
+  writable(options?: EachOptions<Sent, SendOptions>): Writable {
     return this.#sender.writable(options);
   }
 
   /** Describes a job that is sent on a schedule. Its messages have the header `flota-tick`. */
-  recur(name: string, options: RecurOptions): Recurring<T> {
+  recur(name: string, options: RecurOptions): Recurring<Sent> {
     const { client, codec } = this;
     const handle = checked(() => client.native.recurring(this.handle, expectString(name, 'the name'), encodeOptions(options)));
     return {

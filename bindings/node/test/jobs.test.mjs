@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { AsyncLocalStorage } from 'node:async_hooks';
 import test from 'node:test';
 import { setTimeout } from 'node:timers/promises';
 
@@ -147,4 +148,24 @@ test('with fairness, a small tenant does not wait for the backlog of a large one
   topic.group('g', { fairByKey: true, concurrency: 1 }).run((job) => setTimeout(50, keys.push(job.key)));
   await eventually(() => keys.includes('small'));
   assert.ok(keys.indexOf('small') < 250);
+});
+
+test('each handler has its own copy of the async context of run', async (t) => {
+  const [storage, stores] = [new AsyncLocalStorage(), []];
+  const topic = storage.run('connect', () => start(t)).topic('t');
+  await topic.sendAll(numbers(3));
+  storage.run('run', () => topic.group('g').run(() => storage.enterWith(stores.push(storage.getStore()))));
+  await eventually(() => stores.length === 3);
+  assert.deepEqual(stores, ['run', 'run', 'run']);
+});
+
+test('close waits for a grace period that is longer than its own', async (t) => {
+  const fleet = start(t);
+  await fleet.topic('t').send(1);
+  const closed = new Promise((resolve) => fleet.topic('t').group('g', { grace: '5m' }).run(async (job) => {
+    resolve(fleet.close());
+    await setTimeout(11_000);
+    await fleet.topic('t').group('g').status(job.id);
+  }));
+  assert.deepEqual(await closed, { failed: 0 });
 });

@@ -80,3 +80,33 @@ test('a handler that never returns is reported, even if it blocks the event loop
   const run = (handler, n) => script(t, fleet, `connect().topic('t').group('g${n}', { handlerTimeout: 200 }).run(() => ${handler})`);
   for (const child of handlers.map(run)) await eventually(() => /has not returned .*\[consumer_stuck\]/.test(child.errors));
 });
+
+test('an exit reports every send whose failure the program cannot have seen', async (t) => {
+  const fleet = start(t, { brokers: 2 });
+  fleet.killBroker(1);
+  const [live, dead] = fleet.addresses.map((address) => `require('flota').connect('${address}', { wait: '1h' })`);
+  const thread = JSON.stringify(`${dead}.topic('t').send(1); require('worker_threads').parentPort.postMessage(1)`);
+  await Promise.all([
+    [`${live}.topic('t').send(1n)`, 1, /1 send.* refused .*BigInt/],
+    [`await ${live}.topic('t').send(1n).catch(() => {})`, 0, /^$/],
+    [`await ${dead}.topic('t', { wait: 1 }).send(1).catch(() => {})`, 0, /^$/],
+    [`const t = ${live}.topic('t'); process.on('exit', () => t.send(1).catch(() => {}))`, 1, /1 send.* refused .*closed/],
+    [`${dead}.topic('t').sendAll([1, 2]); process.exit('0')`, 1, /2 send.* failed/],
+    [`const w = ${dead}.topic('t').writable(); for (let n = 0; n < 600; n++) w.write(n)`, 1, /512 send.* failed.* 88 message/],
+    [`const f = ${dead}; f.topic('t').send(1); f.close({ grace: '1h' })`, 1, /1 send.* failed/],
+    [`await events.once(new worker_threads.Worker(${thread}, { eval: true }), 'message')`, 0, /1 send.* failed/],
+  ].map(async ([code, status, report]) => {
+    const child = script(t, fleet, `${code}; process.exit(0);`);
+    assert.equal(await child.ended(), status, code + child.errors);
+    assert.match(child.errors.match(/.*sends_failed_at_exit/g)?.join() ?? '', report, code);
+  }));
+});
+
+test('fake timers do not stop the client, even if they come first', async (t) => {
+  const child = node(t, ['-e', `
+    process.nextTick = globalThis.queueMicrotask = () => {};
+    for (const name of ['setTimeout', 'setImmediate', 'setInterval']) globalThis[name] = timers[name] = () => {};
+    const topic = require('flota').connect().topic('t');
+    topic.send(7).then(() => topic.group('g').run((job) => process.exit(job.data)));`], start(t));
+  assert.equal(await child.ended(), 7);
+});

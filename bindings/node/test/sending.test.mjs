@@ -102,3 +102,15 @@ test('a recurring job sends what its function returns, also after a failure', as
   assert.match((await logged(fleet, 'recur_failed')).message, /not yet/);
   await runner.stop();
 });
+
+test('a bulk send copies a buffer that its generator reuses', async (t) => {
+  const [topic, buffer] = [start(t).topic('t', { format: 'bytes' }), Buffer.alloc(1)];
+  await topic.sendAll(function* () { for (const n of [1, 2]) yield buffer.fill(n); }());
+  assert.deepEqual(await bodies(topic, 2), [Buffer.of(1), Buffer.of(2)]);
+});
+
+test('a failed send ends a stream with its error', async (t) => {
+  const topic = start(t, { bodyBytes: 100 }).topic('t');
+  await assert.rejects(pipeline([1, 'x'.repeat(100), 3], topic.writable()), { code: 'too_large' });
+  await assert.rejects(pipeline([1, 2n], topic.writable()), { code: 'invalid_input' });
+});

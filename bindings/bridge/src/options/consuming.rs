@@ -16,21 +16,23 @@ const SECOND_TO_YEAR: RangeInclusive<Duration> = Duration::from_secs(1)..=Durati
 pub(crate) fn group(fields: &mut Fields, group: Group, pool: Option<&Pool>) -> Result<Group, Failure> {
     let orders = [("none", Order::None), ("key", Order::Key), ("partition", Order::Partition)];
     fields.exclusive("fair_by_key", "fair_by_header")?;
+    let (order, partitioned) = (fields.choice("order", &orders)?, fields.flag("partitioned")?);
+    let is_ordered = order.is_some_and(|order| order != Order::None);
+    let on_retry = fields.choice("on_retry", &[("requeue", Retry::Requeue), ("block", Retry::Block)])?;
     let mut group = group
         .set(fields.integer("concurrency", HANDLERS)?, Group::concurrency)
         .set(fields.integer("in_flight", HANDLERS)?, Group::in_flight)
         .set(fields.count("prefetch_bytes")?.map(u64::from), Group::prefetch_bytes)
         .set(fields.choice("start", &[("oldest", Start::Oldest), ("now", Start::Now)])?, Group::start)
         .set(fields.period("handler_timeout")?, Group::handler_timeout)
-        .set(fields.duration("grace")?, Group::grace)
         .set(fields.duration_in("claim_after", SECOND_TO_YEAR, "from 1 s to a year")?, Group::claim_after)
         .set(fields.period("claim_period")?, Group::claim_period)
         .set(fields.count("max_deliveries")?, Group::max_deliveries)
         .set(fields.object("retry", backoff)?, |group, (base, cap)| group.retry(base, cap))
         .set(fields.period("dedupe")?, Group::dedupe)
-        .enable(fields.flag("partitioned")?, Group::partitioned)
-        .set(fields.choice("order", &orders)?, Group::order)
-        .set(fields.choice("on_retry", &[("requeue", Retry::Requeue), ("block", Retry::Block)])?, Group::on_retry)
+        .enable(partitioned, Group::partitioned)
+        .set(order, Group::order)
+        .set(on_retry, Group::on_retry)
         .set(fields.count("per_key")?, Group::per_key)
         .set(fields.duration_in("track", SECOND_TO_YEAR, "from 1 s to a year")?, Group::track)
         .enable(fields.flag("fair_by_key")?, Group::fair_by_key)
@@ -44,7 +46,9 @@ pub(crate) fn group(fields: &mut Fields, group: Group, pool: Option<&Pool>) -> R
         group = group.limit(fields.nested("limit", value, limit)?).map_err(Failure::invalid)?;
     }
     match (pool, fields.of_host("pool").count("weight")?) {
-        (None, Some(_)) => Err(fields.missing("pool")),
+        (None, Some(_)) => Err(fields.needs("weight", "pool")),
+        _ if on_retry == Some(Retry::Block) && !is_ordered => Err(fields.needs("on_retry", "order")),
+        _ if is_ordered && partitioned == Some(false) => Err(fields.needs("order", "partitioned")),
         (pool, weight) => group.try_set(pool, |group, pool| group.pool(pool, weight.unwrap_or(1))),
     }
 }
@@ -82,6 +86,5 @@ pub(crate) fn service(fields: &mut Fields, service: Service) -> Result<Service, 
         .enable(fields.flag("compatible")?, Service::compatible)
         .set(fields.integer("concurrency", HANDLERS)?, Service::concurrency)
         .set(fields.integer("in_flight", HANDLERS)?, Service::in_flight)
-        .set(fields.period("handler_timeout")?, Service::handler_timeout)
-        .set(fields.duration("grace")?, Service::grace))
+        .set(fields.period("handler_timeout")?, Service::handler_timeout))
 }

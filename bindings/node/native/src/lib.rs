@@ -53,8 +53,13 @@ impl Client {
     }
 
     #[napi(catch_unwind)]
-    pub fn exit(&self) {
-        self.0.exit();
+    pub fn begin_exit(&self) {
+        self.0.begin_exit();
+    }
+
+    #[napi(catch_unwind)]
+    pub fn exit(&self) -> Option<String> {
+        self.0.exit()
     }
 
     #[napi]

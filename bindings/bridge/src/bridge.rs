@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::io::Write;
-use std::mem;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -20,7 +19,7 @@ use crate::events::{Events, Kind};
 use crate::handlers::{Handlers, Outcome};
 use crate::options::connection::Connection;
 use crate::runners::Runners;
-use crate::sends::Backlog;
+use crate::sends::{Backlog, Outgoing};
 use crate::{Dialect, Failure, Token, closing, lock};
 
 /// This many staged commands go to the thread without a flush, so that the brokers work while the host stages more.
@@ -41,8 +40,10 @@ struct Outbox {
     commands: UnboundedSender<Vec<Command>>,
 }
 
-enum Command {
+pub(crate) enum Command {
     Spawn(BoxFuture<'static, ()>),
+    /// Not a boxed future, because memory that one thread allocates and another frees is slow.
+    Send(Token, Outgoing),
     Settle(Token, Outcome),
 }
 
@@ -172,7 +173,7 @@ impl Bridge {
         Ok(token)
     }
 
-    fn stage(&self, command: Command) -> Result<(), Failure> {
+    pub(crate) fn stage(&self, command: Command) -> Result<(), Failure> {
         let mut outbox = lock(&self.outbox);
         let outbox = outbox.as_mut().ok_or_else(|| Failure::new(ErrorKind::Closed, "the client is closed"))?;
         outbox.staged.push(command);
@@ -195,7 +196,7 @@ impl Outbox {
     fn flush(&mut self) {
         if !self.staged.is_empty() {
             // The receiver lives as long as this sender.
-            let _ = self.commands.send(mem::take(&mut self.staged));
+            let _ = self.commands.send(self.staged.drain(..).collect());
         }
     }
 }
@@ -231,6 +232,9 @@ async fn serve(shared: Arc<Shared>, mut commands: UnboundedReceiver<Vec<Command>
             match command {
                 // A runtime with one thread starts its tasks in order, so sends keep theirs.
                 Command::Spawn(task) => drop(tokio::spawn(task)),
+                Command::Send(token, outgoing) => {
+                    tokio::spawn(answer(Arc::clone(&shared), token, outgoing.send(Arc::clone(&shared))));
+                }
                 Command::Settle(handler, outcome) => shared.handlers.settle(handler, outcome),
             }
         }

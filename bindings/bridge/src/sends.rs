@@ -10,7 +10,7 @@ use flota_tokio::topic::TopicSpec;
 use flota_tokio::{Broadcast, Error, ErrorKind, Message, Stored, Topic};
 use serde::{Serialize, Serializer};
 
-use crate::bridge::Shared;
+use crate::bridge::{Command, Shared};
 use crate::losses::Losses;
 use crate::options::{Fields, sending};
 use crate::{Bridge, Failure, Token};
@@ -61,14 +61,10 @@ impl Bridge {
     /// Sends a message. Resolves to its id.
     pub fn send(&self, to: &Destination, body: Bytes, options: &str) -> Result<Token, Failure> {
         let (message, target) = (self.message(to, body, options)?, Arc::clone(&to.0));
-        let mut room = Room::take(&self.shared, std::iter::once(message.len()))?;
-        self.request_as(self.shared.token(), async move {
-            let result = match &*target {
-                Target::Topic(topic) => topic.send(message).await,
-                Target::Channel(channel) => channel.publish(message).await,
-            };
-            room.finish(result)
-        })
+        let (token, bytes) = (self.shared.token(), self.reserve(std::iter::once(message.len()))?);
+        self.stage(Command::Send(token, Outgoing { target, message, bytes }))
+            .inspect_err(|_| self.shared.backlog.free(bytes))?;
+        Ok(token)
     }
 
     /// Sends bodies with their options in order, or none if an option is invalid. Resolves to an id or a failure for each.
@@ -79,7 +75,8 @@ impl Bridge {
     ) -> Result<Token, Failure> {
         let messages =
             messages.map(|(body, options)| self.message(to, body, options)).collect::<Result<Vec<_>, _>>()?;
-        let (mut room, target) = (Room::take(&self.shared, messages.iter().map(Message::len))?, Arc::clone(&to.0));
+        let (bytes, target) = (self.reserve(messages.iter().map(Message::len))?, Arc::clone(&to.0));
+        let mut room = Room { shared: Arc::clone(&self.shared), bytes, unfinished: messages.len() };
         self.request_as(self.shared.token(), async move {
             let results = match &*target {
                 Target::Topic(topic) => topic.send_all(messages).await,
@@ -87,6 +84,20 @@ impl Bridge {
             };
             Ok(results.into_iter().map(|result| room.finish(result).unwrap_or_else(Sent::Failed)).collect::<Vec<_>>())
         })
+    }
+
+    /// One request counts as at most half of the limit, so that a large batch fits and leaves room for other senders.
+    fn reserve(&self, sizes: impl Iterator<Item = usize>) -> Result<u64, Failure> {
+        let Backlog { bytes: used, max_bytes, .. } = &self.shared.backlog;
+        if used.load(Ordering::Relaxed) >= *max_bytes {
+            let option = self.shared.dialect.spell("pending_bytes");
+            let message =
+                format!("not sent: unfinished sends fill {max_bytes} bytes (option {option}); await them first");
+            return Err(Failure::new(ErrorKind::Overloaded, message));
+        }
+        let bytes = sizes.map(|size| size as u64 + OVERHEAD_BYTES).sum::<u64>().min(max_bytes.div_ceil(2));
+        used.fetch_add(bytes, Ordering::Relaxed);
+        Ok(bytes)
     }
 
     fn destination(
@@ -106,6 +117,24 @@ impl Bridge {
         }
         let read = if matches!(*to.0, Target::Topic(_)) { sending::message } else { sending::labels };
         Fields::read(self.shared.dialect, options, |fields| read(fields, Message::new(body)))
+    }
+}
+
+/// A single send, with the bytes that it has reserved.
+pub(crate) struct Outgoing {
+    target: Arc<Target>,
+    message: Message,
+    bytes: u64,
+}
+
+impl Outgoing {
+    pub(crate) async fn send(self, shared: Arc<Shared>) -> Result<(impl Serialize, Bytes), Failure> {
+        let mut room = Room { shared, bytes: self.bytes, unfinished: 1 };
+        let result = match &*self.target {
+            Target::Topic(topic) => topic.send(self.message).await,
+            Target::Channel(channel) => channel.publish(self.message).await,
+        };
+        Ok((room.finish(result)?, Bytes::new()))
     }
 }
 
@@ -150,6 +179,10 @@ impl Backlog {
         self.shrunk_to(0).await;
     }
 
+    fn free(&self, bytes: u64) {
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
     async fn shrunk_to(&self, bytes: u64) {
         while self.bytes.load(Ordering::Relaxed) > bytes {
             tokio::time::sleep(POLL).await;
@@ -165,21 +198,6 @@ struct Room {
 }
 
 impl Room {
-    /// One request counts as at most half of the limit, so that a large batch fits and leaves room for other senders.
-    fn take(shared: &Arc<Shared>, sizes: impl ExactSizeIterator<Item = usize>) -> Result<Self, Failure> {
-        let Backlog { bytes: used, max_bytes, .. } = &shared.backlog;
-        if used.load(Ordering::Relaxed) >= *max_bytes {
-            let option = shared.dialect.spell("pending_bytes");
-            let message =
-                format!("not sent: unfinished sends fill {max_bytes} bytes (option {option}); await them first");
-            return Err(Failure::new(ErrorKind::Overloaded, message));
-        }
-        let unfinished = sizes.len();
-        let bytes = sizes.map(|size| size as u64 + OVERHEAD_BYTES).sum::<u64>().min(max_bytes.div_ceil(2));
-        used.fetch_add(bytes, Ordering::Relaxed);
-        Ok(Self { shared: Arc::clone(shared), bytes, unfinished })
-    }
-
     fn finish(&mut self, result: Result<Stored, Error>) -> Result<Sent, Failure> {
         self.unfinished -= 1;
         let result = result.map(Sent::Stored).map_err(|error| self.shared.failure(&error));
@@ -192,6 +210,6 @@ impl Drop for Room {
         if self.unfinished > 0 {
             self.shared.events.note(Losses::failed(self.unfinished, "no broker has confirmed it in time"));
         }
-        self.shared.backlog.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.shared.backlog.free(self.bytes);
     }
 }

@@ -270,7 +270,8 @@ fn duration(ms: f64) -> Duration {
 
 fn bytes(body: Body) -> Bytes {
     match body {
-        Either::A(text) => text.into(),
+        // Spare capacity would cost a second allocation.
+        Either::A(text) => text.into_bytes().into_boxed_slice().into(),
         Either::B(bytes) => Bytes::copy_from_slice(&bytes),
     }
 }

@@ -8,6 +8,7 @@ pub(crate) const PHRASES: &[(&str, &str, &str)] = &[
     (" (limits.backlog_ops, limits.backlog_bytes)", "", ""),
     (" (limits.headers)", "", ""),
     (" (limits.subscriptions)", "", ""),
+    ("its handler is stopped", "its handler is asked to stop", ""),
     ("raise Limits::brokers", "use fewer brokers", ""),
     ("limits.body_bytes", "option {}", "body_bytes"),
     ("`Message::key` or `Topic::send_json_with_key`", "the option {}", "key"),

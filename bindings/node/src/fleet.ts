@@ -69,7 +69,7 @@ export interface Health {
 }
 
 export interface CloseReport {
-  /** The sends, handlers and acknowledgements that did not finish. */
+  /** The sends, handlers and acknowledgements that did not finish during the close. */
   readonly failed: number;
 }
 

@@ -70,6 +70,7 @@ test('a running job shows its progress, and a cancellation aborts its signal', a
   assert.equal(await topic.cancel(id), 'marked');
   assert.equal((await group.wait(id)).state, 'cancelled');
   failure(Aborted, 'cancelled')(reason);
+  assert.match((await logged(fleet, 'job_cancelled')).message, /asked to stop/);
   assert.deepEqual(fleet.logged.filter(({ code }) => code === 'handler_failed'), []);
 });
 

@@ -2,17 +2,13 @@
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
 
 use flota_test_support::certs::Authority;
+use flota_test_support::free_tcp_port;
 
 use crate::Outcome;
-
-/// Held from the choice of a port until the server listens on it, so that two threads do not choose the same one.
-static STARTING: Mutex<()> = Mutex::new(());
 
 /// A server that is pinned to one core, by default without persistence. Dropping it kills the process.
 pub struct Server {
@@ -30,7 +26,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// No port is free, `redis-server`, `setpriv` or `taskset` is missing, or the server exits.
+    /// `redis-server`, `setpriv` or `taskset` is missing, or the server exits.
     pub fn start(core: u32) -> Outcome<Self> {
         Self::start_with(core, &[])
     }
@@ -41,8 +37,7 @@ impl Server {
     ///
     /// As for `start`.
     pub fn start_with(core: u32, args: &[&str]) -> Outcome<Self> {
-        let _starting = STARTING.lock();
-        Self::spawn(core, free_port(first_port())?, args)
+        Self::spawn(core, free_tcp_port(), args)
     }
 
     /// Like [`start`](Self::start), with an additional listener for mutual TLS.
@@ -51,9 +46,8 @@ impl Server {
     ///
     /// As for `start`, or the server was built without TLS.
     pub fn start_with_tls(core: u32) -> Outcome<Self> {
-        let _starting = STARTING.lock();
-        let (port, ca) = (free_port(first_port())?, Authority::new());
-        let tls_port = free_port(port + 1)?;
+        let (port, ca) = (free_tcp_port(), Authority::new());
+        let tls_port = free_tcp_port();
         let mut server = Self::spawn(core, port, &ca.server_args(tls_port, &ca.issue("server", &["127.0.0.1"])))?;
         server.tls = Some((tls_port, ca));
         Ok(server)
@@ -82,8 +76,10 @@ impl Server {
             .map_err(|error| format!("cannot start setpriv: {error}; install util-linux"))?;
         let output = process.stdout.take().ok_or("cannot read the output of redis-server")?;
         let mut lines = BufReader::new(output).lines();
-        if !lines.by_ref().map_while(Result::ok).any(|line| line.contains("Ready to accept connections")) {
-            return Err("redis-server exited before it was ready; check that it is installed".into());
+        let mut last = String::from("check that it is installed");
+        let mut log = lines.by_ref().map_while(Result::ok).inspect(|line| last.clone_from(line));
+        if !log.any(|line| line.contains("Ready to accept connections")) {
+            return Err(format!("redis-server exited before it was ready; {last}").into());
         }
         std::thread::spawn(move || lines.map_while(Result::ok).for_each(drop));
         let connection = redis::Client::open(("127.0.0.1", port))?.get_connection()?;
@@ -133,15 +129,6 @@ impl Server {
             .into_iter()
             .sum()
     }
-}
-
-/// Where the search for a free port begins. It differs between processes, so that they rarely pick the same port.
-fn first_port() -> u16 {
-    20_000 + (std::process::id() % 100) as u16 * 100
-}
-
-fn free_port(from: u16) -> Outcome<u16> {
-    Ok((from..32_000).find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).ok_or("no free port")?)
 }
 
 impl Drop for Server {

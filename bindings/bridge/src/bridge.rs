@@ -3,36 +3,42 @@
 use std::collections::HashMap;
 use std::io::Write;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use flota_tokio::{Client, ConnectError, Error, ErrorKind};
+use flota_tokio::ErrorKind;
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use serde::Serialize;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::diagnostics::{Log, capture_warnings, watch_handlers};
-use crate::events::{Events, Kind};
-use crate::handlers::{Handlers, Outcome};
-use crate::options::connection::Connection;
-use crate::runners::Runners;
-use crate::sends::{Backlog, Outgoing};
+use crate::diagnostics::watch_handlers;
+use crate::events::Kind;
+use crate::handlers::Outcome;
+use crate::sends::Outgoing;
+use crate::shared::Shared;
 use crate::{Dialect, Failure, Token, closing, lock};
 
 /// This many staged commands go to the thread without a flush, so that the brokers work while the host stages more.
 const BURST: usize = 32;
 
-/// A client on its own thread. Dropping it has the effect of [`exit`](Self::exit), with the report on standard error.
+/// A client on its own thread, with one queue of events. Dropping the first bridge of a client has the effect of
+/// [`exit`](Self::exit), with the report on standard error.
 ///
 /// A method that returns a [`Token`] starts a request, which ends with an [event](Kind) that has this token.
 pub struct Bridge {
     pub(crate) shared: Arc<Shared>,
+    thread: Arc<Thread>,
+    /// The task that announces the events of a [further queue](Self::with_queue).
+    announcer: Option<AbortHandle>,
+}
+
+#[derive(Default)]
+struct Thread {
     /// `None` once the exit has begun.
     outbox: Mutex<Option<Outbox>>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    handle: Mutex<Option<JoinHandle<()>>>,
 }
 
 struct Outbox {
@@ -47,50 +53,17 @@ pub(crate) enum Command {
     Settle(Token, Outcome),
 }
 
-/// The parts that both threads use.
-pub(crate) struct Shared {
-    pub(crate) client: Client,
-    pub(crate) dialect: Dialect,
-    pub(crate) events: Events,
-    pub(crate) handlers: Handlers,
-    pub(crate) runners: Runners,
-    pub(crate) backlog: Backlog,
-    pub(crate) log: Log,
-    abortable: Mutex<HashMap<Token, AbortHandle>>,
-    tokens: AtomicU64,
-}
-
 impl Bridge {
     /// Checks the options, which override the variables in `env`, and starts the thread. Does not wait for a broker.
     ///
-    /// The thread calls `wake` when the host should [`take`](Self::take) a batch of events.
+    /// The thread calls `wake` when the host should [`take`](Self::take) a batch of events, and drops it when it ends.
     pub fn connect(
         dialect: Dialect,
         options: &str,
         env: HashMap<String, String>,
         wake: impl Fn() + Send + 'static,
     ) -> Result<Self, Failure> {
-        let connection = Connection::read(dialect, options, env)?;
-        let (options, warnings) = capture_warnings(|| connection.options());
-        let options = options.map_err(|error| connection.explain(&error))?;
-        let backlog = Backlog::new(&options.config().limits, connection.pending_bytes());
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::system)?;
-        let client = runtime.block_on(flota_tokio::connect_with(options)).map_err(|error| match error {
-            ConnectError::Config(error) => connection.explain(&error),
-            other => Failure::system(dialect.translate(&other.to_string())),
-        })?;
-        let shared = Arc::new(Shared {
-            log: Log::new(&client),
-            client,
-            dialect,
-            events: Events::default(),
-            handlers: Handlers::default(),
-            runners: Runners::default(),
-            backlog,
-            abortable: Mutex::default(),
-            tokens: AtomicU64::new(1),
-        });
-        warnings.iter().for_each(|warning| shared.events.push(Kind::Log, Token(0), warning, b""));
+        let (shared, runtime) = Shared::new(dialect, options, env)?;
         let (commands, received) = unbounded_channel();
         let main = runtime.spawn(serve(Arc::clone(&shared), received, wake));
         let handle = std::thread::Builder::new().name("flota".into()).spawn(move || {
@@ -98,13 +71,30 @@ impl Bridge {
             // A lookup of a host name may still block.
             runtime.shutdown_background();
         });
-        let (outbox, thread) = (Outbox { staged: Vec::new(), commands }, handle.map_err(Failure::system)?);
-        Ok(Self { shared, outbox: Some(outbox).into(), thread: Some(thread).into() })
+        let (outbox, handle) = (Outbox { staged: Vec::new(), commands }, handle.map_err(Failure::system)?);
+        let thread = Arc::new(Thread { outbox: Some(outbox).into(), handle: Some(handle).into() });
+        Ok(Self { shared, thread, announcer: None })
+    }
+
+    /// Returns a bridge that has no thread and opens no connection. It checks names and options for a host that connects later.
+    pub fn closed(dialect: Dialect) -> Result<Self, Failure> {
+        let (shared, _) = Shared::new(dialect, r#"{"brokers": "127.0.0.1:1"}"#, HashMap::new())?;
+        Ok(Self { shared, thread: Arc::default(), announcer: None })
+    }
+
+    /// Returns a bridge to the same client whose requests report to a new queue, for another event loop or a waiting thread.
+    /// The client's diagnostics stay in the first queue.
+    pub fn with_queue(&self, wake: impl Fn() + Send + 'static) -> Result<Self, Failure> {
+        let shared = self.shared.with_queue();
+        let announced = Arc::clone(&shared);
+        let (task, announcer) = abortable(async move { announced.events.announce(wake).await });
+        self.stage(Command::Spawn(Box::pin(task.map(drop))))?;
+        Ok(Self { shared, thread: Arc::clone(&self.thread), announcer: Some(announcer) })
     }
 
     /// Passes the staged requests and outcomes to the thread. Call it at the end of each turn of the event loop.
     pub fn flush(&self) {
-        lock(&self.outbox).iter_mut().for_each(Outbox::flush);
+        lock(&self.thread.outbox).iter_mut().for_each(Outbox::flush);
     }
 
     /// Returns the oldest batch of [events](crate::events), if there is one.
@@ -118,7 +108,7 @@ impl Bridge {
         let _ = self.stage(Command::Settle(handler, outcome));
     }
 
-    /// Ends a request that only waits for a result. The host must ignore its event, if one still comes.
+    /// Ends a request that only waits for a result, or an abortable send. The host must ignore its event, if one still comes.
     pub fn abort(&self, request: Token) {
         lock(&self.shared.abortable).remove(&request).iter().for_each(AbortHandle::abort);
     }
@@ -126,16 +116,21 @@ impl Bridge {
     /// Ends the thread, after [`close`](Self::close) or when the host's process exits. In the second case, it releases the
     /// messages of running handlers, and blocks for a few seconds if sends are outstanding.
     ///
-    /// Returns a report if sends have failed whose events the host has not taken. It can still take them.
+    /// Returns a report if sends have failed whose events the host has not taken from this queue. It can still take them.
     pub fn exit(&self) -> Option<String> {
         self.begin_exit();
-        let _ = lock(&self.thread).take()?.join();
+        let _ = lock(&self.thread.handle).take().map(JoinHandle::join);
         self.shared.events.take_losses().report()
     }
 
     /// Starts the [`exit`](Self::exit) without waiting, so that several clients can end at the same time.
     pub fn begin_exit(&self) {
-        lock(&self.outbox).take().iter_mut().for_each(Outbox::flush);
+        lock(&self.thread.outbox).take().iter_mut().for_each(Outbox::flush);
+    }
+
+    /// Returns whether [`exit`](Self::exit) would return without waiting.
+    pub fn has_exited(&self) -> bool {
+        lock(&self.thread.handle).as_ref().is_none_or(JoinHandle::is_finished)
     }
 
     pub(crate) fn request<T: Serialize + 'static, F>(
@@ -174,7 +169,7 @@ impl Bridge {
     }
 
     pub(crate) fn stage(&self, command: Command) -> Result<(), Failure> {
-        let mut outbox = lock(&self.outbox);
+        let mut outbox = lock(&self.thread.outbox);
         let outbox = outbox.as_mut().ok_or_else(|| Failure::new(ErrorKind::Closed, "the client is closed"))?;
         outbox.staged.push(command);
         if outbox.staged.len() >= BURST {
@@ -186,7 +181,9 @@ impl Bridge {
 
 impl Drop for Bridge {
     fn drop(&mut self) {
-        if let Some(report) = self.exit() {
+        if let Some(announcer) = &self.announcer {
+            announcer.abort();
+        } else if let Some(report) = self.exit() {
             let _ = writeln!(std::io::stderr(), "flota: {report} [sends_failed_at_exit]");
         }
     }
@@ -201,27 +198,6 @@ impl Outbox {
     }
 }
 
-impl Shared {
-    pub(crate) fn token(&self) -> Token {
-        Token(self.tokens.fetch_add(1, Ordering::Relaxed))
-    }
-
-    /// Converts an error of the client. One for a lack of brokers also says what is wrong with the first of them.
-    pub(crate) fn failure(&self, error: &Error) -> Failure {
-        let mut message = error.to_string();
-        if error.kind() == ErrorKind::NoBroker {
-            let fleet = self.client.fleet();
-            match fleet.iter().find_map(|broker| Some((&broker.address, broker.unready.as_ref()?))) {
-                Some((address, why)) if why.detail.is_empty() => message += &format!("; {address}: {}", why.reason),
-                Some((address, why)) => message += &format!("; {address}: {}", why.detail),
-                None if fleet.is_empty() => message += "; none was found, so check the addresses or FLOTA_BROKERS",
-                None => message += "; the log gives the cause, such as missing replicas or a lack of memory",
-            }
-        }
-        Failure::of(error, self.dialect.translate(&message))
-    }
-}
-
 async fn serve(shared: Arc<Shared>, mut commands: UnboundedReceiver<Vec<Command>>, wake: impl Fn() + Send + 'static) {
     let (announcer, logger) = (Arc::clone(&shared), Arc::clone(&shared));
     tokio::spawn(async move { announcer.events.announce(wake).await });
@@ -232,9 +208,7 @@ async fn serve(shared: Arc<Shared>, mut commands: UnboundedReceiver<Vec<Command>
             match command {
                 // A runtime with one thread starts its tasks in order, so sends keep theirs.
                 Command::Spawn(task) => drop(tokio::spawn(task)),
-                Command::Send(token, outgoing) => {
-                    tokio::spawn(answer(Arc::clone(&shared), token, outgoing.send(Arc::clone(&shared))));
-                }
+                Command::Send(token, outgoing) => drop(tokio::spawn(answer(outgoing.shared(), token, outgoing.send()))),
                 Command::Settle(handler, outcome) => shared.handlers.settle(handler, outcome),
             }
         }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use flota_tokio::{ErrorKind, IntoAnswer, Payload, Request, Stopping, Verdict, call};
 
-use crate::bridge::Shared;
 use crate::handlers::{BLOCKED, Offer, Outcome};
 use crate::options::{Builder, Fields, consuming, sending};
 use crate::runners::Role;
+use crate::shared::Shared;
 use crate::{Bridge, Failure, Token};
 
 /// The settings of a service's callers and servers.

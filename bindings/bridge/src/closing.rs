@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use crate::bridge::Shared;
 use crate::options::Fields;
 use crate::runners::Role;
+use crate::shared::Shared;
 use crate::{Bridge, Failure, Token};
 
 const CLOSE_GRACE: Duration = Duration::from_secs(10);

@@ -14,10 +14,10 @@ use tokio::time::sleep;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 
-use crate::bridge::Shared;
 use crate::events::{Events, Kind};
 use crate::losses::Losses;
 use crate::options::Fields;
+use crate::shared::Shared;
 use crate::{Bridge, Dialect, Failure, Token, lock};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(10);

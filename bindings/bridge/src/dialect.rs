@@ -27,11 +27,21 @@ pub(crate) const PHRASES: &[(&str, &str, &str)] = &[
     ("address to --bootstrap", "address to the option {}", "bootstrap"),
 ];
 
+const PYTHON_TYPES: &[(&str, &str)] = &[
+    ("a date object", "a datetime with a time zone,"),
+    ("an object", "a dict"),
+    ("this object", "this dict"),
+    ("true", "True"),
+    ("false", "False"),
+];
+
 /// The conventions of a host language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
     /// Names in camel case, and durations in milliseconds.
     JavaScript,
+    /// Names in snake case, and durations in seconds.
+    Python,
 }
 
 impl Dialect {
@@ -43,14 +53,28 @@ impl Dialect {
     pub(crate) fn letters(self, name: &str) -> impl Iterator<Item = char> {
         let mut letters = name.chars();
         std::iter::from_fn(move || match letters.next()? {
-            '_' => letters.next().map(|letter| letter.to_ascii_uppercase()),
+            '_' if self == Self::JavaScript => letters.next().map(|letter| letter.to_ascii_uppercase()),
             letter => Some(letter),
         })
     }
 
     /// The unit of a duration that is a bare number, and how many of them make a second.
     pub(crate) fn time_unit(self) -> (&'static str, f64) {
-        ("milliseconds", 1_000.0)
+        match self {
+            Self::JavaScript => ("milliseconds", 1_000.0),
+            Self::Python => ("seconds, a timedelta", 1.0),
+        }
+    }
+
+    /// Rewrites the description of a type, which is given in the terms of JSON.
+    pub(crate) fn name_types(self, text: &str) -> String {
+        let terms = if self == Self::Python { PYTHON_TYPES } else { &[] };
+        terms.iter().fold(text.into(), |text, (json, host)| text.replace(json, host))
+    }
+
+    /// Whether the host has this one of the options that hosts read themselves.
+    pub(crate) fn has_option(self, name: &str) -> bool {
+        self == Self::JavaScript || name == "pool"
     }
 
     /// Rewrites a text of the client in the host's terms.

@@ -9,8 +9,8 @@ use flota_tokio::{Job, Verdict};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
-use crate::bridge::Shared;
 use crate::events::Kind;
+use crate::shared::Shared;
 use crate::{Bridge, Token, lock};
 
 /// How a handler has ended.

@@ -19,6 +19,7 @@ mod losses;
 mod options;
 mod runners;
 mod sends;
+mod shared;
 #[cfg(test)]
 mod tests;
 mod tracking;

@@ -18,8 +18,8 @@ const LONGEST: Duration = Duration::from_secs(10 * 366 * 24 * 3_600);
 
 pub(crate) type Field<T> = Result<Option<T>, Failure>;
 
-/// The options of one object that have not been read yet. A point in time is `{"$date": Unix milliseconds}`, and any
-/// other value that JSON lacks is `{"$other": [a description]}`.
+/// The options of one object that have not been read yet. A point in time is `{"$date": Unix milliseconds}`, a duration
+/// object is `{"$duration": a number}`, and any other value that JSON lacks is `{"$other": [a description]}`.
 pub(crate) struct Fields {
     dialect: Dialect,
     /// The names of the enclosing options, each with a dot.
@@ -73,7 +73,7 @@ impl Fields {
 
     /// Declares an option that the host reads itself, so that a misspelling of it gets a suggestion.
     pub(crate) fn of_host(&mut self, name: &'static str) -> &mut Self {
-        self.known.push(name);
+        self.known.extend(self.dialect.has_option(name).then_some(name));
         self
     }
 
@@ -145,7 +145,10 @@ impl Fields {
         let duration = match &value {
             // The command reads a bare number as seconds, so a text without a unit is ambiguous.
             Value::String(text) if text.trim_end().ends_with(char::is_alphabetic) => parse::duration(text).ok(),
-            other => other.as_f64().and_then(|number| Duration::try_from_secs_f64(number / per_second).ok()),
+            other => {
+                let number = other.get("$duration").unwrap_or(other).as_f64();
+                number.and_then(|number| Duration::try_from_secs_f64(number / per_second).ok())
+            }
         };
         let wrong =
             || self.wrong(name, &format!("a duration {bounds}, as a number of {unit} or a text like \"30s\""), &value);
@@ -190,10 +193,13 @@ impl Fields {
         // An object or a list may hold a password.
         let given = match value {
             Value::Object(object) if object.contains_key("$date") => "this date".into(),
-            Value::Object(_) => value["$other"][0].as_str().unwrap_or("this object").into(),
+            Value::Object(object) if object.contains_key("$duration") => "this duration".into(),
+            Value::Object(_) => self.dialect.name_types(value["$other"][0].as_str().unwrap_or("this object")),
+            Value::Bool(flag) => self.dialect.name_types(&flag.to_string()),
             Value::Array(_) => "this list".into(),
             other => format!("{:.80}", other.to_string()),
         };
+        let expected = self.dialect.name_types(expected);
         Failure::invalid(format!("the option {} must be {expected}, not {given}", self.name(name)))
     }
 

@@ -10,11 +10,11 @@ use flota_tokio::{Error, ErrorKind, Job, Message, Pool, Stopper, Stopping, Verdi
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use crate::bridge::Shared;
 use crate::diagnostics::warning;
 use crate::events::Kind;
 use crate::handlers::{BLOCKED, Offer, Outcome};
 use crate::options::{Builder, Fields, consuming, sending};
+use crate::shared::Shared;
 use crate::{Bridge, Destination, Failure, Token};
 
 /// A consumer's settings, with its grace period if the host has set one.

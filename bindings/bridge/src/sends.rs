@@ -10,9 +10,10 @@ use flota_tokio::topic::TopicSpec;
 use flota_tokio::{Broadcast, Error, ErrorKind, Message, Stored, Topic};
 use serde::{Serialize, Serializer};
 
-use crate::bridge::{Command, Shared};
+use crate::bridge::Command;
 use crate::losses::Losses;
 use crate::options::{Fields, sending};
+use crate::shared::Shared;
 use crate::{Bridge, Failure, Token};
 
 /// The memory of an unfinished send apart from its message, here and in the host.
@@ -60,14 +61,19 @@ impl Bridge {
 
     /// Sends a message. Resolves to its id.
     pub fn send(&self, to: &Destination, body: Bytes, options: &str) -> Result<Token, Failure> {
-        let (message, target) = (self.message(to, body, options)?, Arc::clone(&to.0));
-        let (token, bytes) = (self.shared.token(), self.reserve(std::iter::once(message.len()))?);
-        self.stage(Command::Send(token, Outgoing { target, message, bytes }))
-            .inspect_err(|_| self.shared.backlog.free(bytes))?;
+        let token = self.shared.token();
+        self.stage(Command::Send(token, self.outgoing(to, body, options)?))?;
         Ok(token)
     }
 
+    /// Like [`send`](Self::send), but slower. After an [abort](Self::abort), the message may be stored, and no exit waits for it.
+    pub fn send_abortable(&self, to: &Destination, body: Bytes, options: &str) -> Result<Token, Failure> {
+        let outgoing = self.outgoing(to, body, options)?;
+        self.query(|_| outgoing.send())
+    }
+
     /// Sends bodies with their options in order, or none if an option is invalid. Resolves to an id or a failure for each.
+    /// An [abort](Self::abort) drops the messages that are not on their way yet.
     pub fn send_all<'a>(
         &self,
         to: &Destination,
@@ -75,19 +81,25 @@ impl Bridge {
     ) -> Result<Token, Failure> {
         let messages =
             messages.map(|(body, options)| self.message(to, body, options)).collect::<Result<Vec<_>, _>>()?;
-        let (bytes, target) = (self.reserve(messages.iter().map(Message::len))?, Arc::clone(&to.0));
-        let mut room = Room { shared: Arc::clone(&self.shared), bytes, unfinished: messages.len() };
-        self.request_as(self.shared.token(), async move {
+        let (mut room, target) = (self.reserve(messages.iter().map(Message::len))?, Arc::clone(&to.0));
+        self.query(async move |_| {
+            room.unfinished = messages.len();
             let results = match &*target {
                 Target::Topic(topic) => topic.send_all(messages).await,
                 Target::Channel(channel) => channel.publish_all(messages).await,
             };
-            Ok(results.into_iter().map(|result| room.finish(result).unwrap_or_else(Sent::Failed)).collect::<Vec<_>>())
+            let results = results.into_iter().map(|result| room.finish(result).unwrap_or_else(Sent::Failed));
+            Ok((results.collect::<Vec<_>>(), Bytes::new()))
         })
     }
 
+    fn outgoing(&self, to: &Destination, body: Bytes, options: &str) -> Result<Outgoing, Failure> {
+        let message = self.message(to, body, options)?;
+        Ok(Outgoing { room: self.reserve(std::iter::once(message.len()))?, target: Arc::clone(&to.0), message })
+    }
+
     /// One request counts as at most half of the limit, so that a large batch fits and leaves room for other senders.
-    fn reserve(&self, sizes: impl Iterator<Item = usize>) -> Result<u64, Failure> {
+    fn reserve(&self, sizes: impl Iterator<Item = usize>) -> Result<Room, Failure> {
         let Backlog { bytes: used, max_bytes, .. } = &self.shared.backlog;
         if used.load(Ordering::Relaxed) >= *max_bytes {
             let option = self.shared.dialect.spell("pending_bytes");
@@ -97,7 +109,7 @@ impl Bridge {
         }
         let bytes = sizes.map(|size| size as u64 + OVERHEAD_BYTES).sum::<u64>().min(max_bytes.div_ceil(2));
         used.fetch_add(bytes, Ordering::Relaxed);
-        Ok(bytes)
+        Ok(Room { shared: Arc::clone(&self.shared), bytes, unfinished: 0 })
     }
 
     fn destination(
@@ -124,17 +136,21 @@ impl Bridge {
 pub(crate) struct Outgoing {
     target: Arc<Target>,
     message: Message,
-    bytes: u64,
+    room: Room,
 }
 
 impl Outgoing {
-    pub(crate) async fn send(self, shared: Arc<Shared>) -> Result<(impl Serialize, Bytes), Failure> {
-        let mut room = Room { shared, bytes: self.bytes, unfinished: 1 };
+    pub(crate) fn shared(&self) -> Arc<Shared> {
+        Arc::clone(&self.room.shared)
+    }
+
+    pub(crate) async fn send(mut self) -> Result<(impl Serialize, Bytes), Failure> {
+        self.room.unfinished = 1;
         let result = match &*self.target {
             Target::Topic(topic) => topic.send(self.message).await,
             Target::Channel(channel) => channel.publish(self.message).await,
         };
-        Ok((room.finish(result)?, Bytes::new()))
+        Ok((self.room.finish(result)?, Bytes::new()))
     }
 }
 
@@ -194,6 +210,7 @@ impl Backlog {
 struct Room {
     shared: Arc<Shared>,
     bytes: u64,
+    /// The sends that have begun and have no result.
     unfinished: usize,
 }
 

@@ -41,6 +41,17 @@ pub(crate) struct Connection {
     slow_when_failing: Option<bool>,
 }
 
+impl Dialect {
+    /// Checks the options of a client that connects later. Files and environment variables may not exist yet.
+    pub fn check_connection(self, options: &str) -> Result<(), Failure> {
+        let mut connection = Connection::read(self, options, HashMap::new())?;
+        connection
+            .given
+            .retain(|variable, _| ["FLOTA_BROKERS", "FLOTA_BOOTSTRAP", "FLOTA_NAMESPACE"].contains(variable));
+        connection.options().map(drop).map_err(|error| connection.explain(&error))
+    }
+}
+
 type Given = HashMap<&'static str, (String, String)>;
 
 impl Connection {

@@ -1,0 +1,99 @@
+//! The state that the host and the client's thread both use.
+
+use std::collections::HashMap;
+use std::ops::Deref;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use flota_tokio::{Client, ConnectError, Error, ErrorKind};
+use futures_util::future::AbortHandle;
+use tokio::runtime::Runtime;
+
+use crate::diagnostics::{Log, capture_warnings};
+use crate::events::{Events, Kind};
+use crate::handlers::Handlers;
+use crate::options::connection::Connection;
+use crate::runners::Runners;
+use crate::sends::Backlog;
+use crate::{Dialect, Failure, Token};
+
+/// A client, with the queue to which a request reports.
+pub(crate) struct Shared {
+    pub(crate) events: Events,
+    parts: Arc<Parts>,
+}
+
+/// The parts that all queues of a client have in common.
+pub(crate) struct Parts {
+    pub(crate) client: Client,
+    pub(crate) dialect: Dialect,
+    pub(crate) handlers: Handlers,
+    pub(crate) runners: Runners,
+    pub(crate) backlog: Backlog,
+    pub(crate) log: Log,
+    pub(crate) abortable: Mutex<HashMap<Token, AbortHandle>>,
+    tokens: AtomicU64,
+}
+
+impl Deref for Shared {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.parts
+    }
+}
+
+impl Shared {
+    /// Creates a client, which does nothing until the runtime runs.
+    pub(crate) fn new(
+        dialect: Dialect,
+        options: &str,
+        env: HashMap<String, String>,
+    ) -> Result<(Arc<Self>, Runtime), Failure> {
+        let connection = Connection::read(dialect, options, env)?;
+        let (options, warnings) = capture_warnings(|| connection.options());
+        let options = options.map_err(|error| connection.explain(&error))?;
+        let backlog = Backlog::new(&options.config().limits, connection.pending_bytes());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::system)?;
+        let client = runtime.block_on(flota_tokio::connect_with(options)).map_err(|error| match error {
+            ConnectError::Config(error) => connection.explain(&error),
+            other => Failure::system(dialect.translate(&other.to_string())),
+        })?;
+        let parts = Arc::new(Parts {
+            log: Log::new(&client),
+            client,
+            dialect,
+            handlers: Handlers::default(),
+            runners: Runners::default(),
+            backlog,
+            abortable: Mutex::default(),
+            tokens: AtomicU64::new(1),
+        });
+        let shared = Arc::new(Self { events: Events::default(), parts });
+        warnings.iter().for_each(|warning| shared.events.push(Kind::Log, Token(0), warning, b""));
+        Ok((shared, runtime))
+    }
+
+    pub(crate) fn with_queue(&self) -> Arc<Self> {
+        Arc::new(Self { events: Events::default(), parts: Arc::clone(&self.parts) })
+    }
+
+    pub(crate) fn token(&self) -> Token {
+        Token(self.tokens.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Converts an error of the client. One for a lack of brokers also says what is wrong with the first of them.
+    pub(crate) fn failure(&self, error: &Error) -> Failure {
+        let mut message = error.to_string();
+        if error.kind() == ErrorKind::NoBroker {
+            let fleet = self.client.fleet();
+            match fleet.iter().find_map(|broker| Some((&broker.address, broker.unready.as_ref()?))) {
+                Some((address, why)) if why.detail.is_empty() => message += &format!("; {address}: {}", why.reason),
+                Some((address, why)) => message += &format!("; {address}: {}", why.detail),
+                None if fleet.is_empty() => message += "; none was found, so check the addresses or FLOTA_BROKERS",
+                None => message += "; the log gives the cause, such as missing replicas or a lack of memory",
+            }
+        }
+        Failure::of(error, self.dialect.translate(&message))
+    }
+}

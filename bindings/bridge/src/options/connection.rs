@@ -48,7 +48,7 @@ impl Dialect {
         connection
             .given
             .retain(|variable, _| ["FLOTA_BROKERS", "FLOTA_BOOTSTRAP", "FLOTA_NAMESPACE"].contains(variable));
-        connection.options().map(drop).map_err(|error| connection.explain(&error))
+        connection.options().and_then(|options| options.config().validate()).map_err(|error| connection.explain(&error))
     }
 }
 

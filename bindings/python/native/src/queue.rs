@@ -1,0 +1,236 @@
+//! A bridge, and the handles that it returns.
+
+use std::any::Any;
+use std::collections::HashMap;
+use std::time::Duration;
+
+use flota_bridge::{Bridge, Bytes, Dialect, Failure, Outcome, Token};
+use pyo3::prelude::*;
+use pyo3::types::PyBytes;
+
+use crate::guard;
+use crate::process::Owned;
+use crate::wakeup::Wakeup;
+
+/// A client with one queue of events.
+#[pyclass(frozen, module = "flota._native")]
+pub(crate) struct Queue {
+    bridge: Owned<Bridge>,
+    wakeup: Option<Wakeup>,
+}
+
+#[pymethods]
+impl Queue {
+    #[new]
+    fn new(options: &str, env: HashMap<String, String>) -> PyResult<Self> {
+        guard(|| Self::open(|wake| Bridge::connect(Dialect::Python, options, env, wake)))
+    }
+
+    #[staticmethod]
+    fn closed() -> PyResult<Self> {
+        guard(|| Ok(Self { bridge: Owned::new(Bridge::closed(Dialect::Python)?), wakeup: None }))
+    }
+
+    fn another(&self) -> PyResult<Self> {
+        self.with(|bridge| Self::open(|wake| bridge.with_queue(wake)))
+    }
+
+    fn fileno(&self) -> i32 {
+        self.wakeup.as_ref().map_or(-1, Wakeup::descriptor)
+    }
+
+    /// Returns a batch, which can be empty, or `None` after the last.
+    fn take(&self) -> PyResult<Option<Vec<u8>>> {
+        self.get(|bridge| {
+            let is_open = self.wakeup.as_ref().is_some_and(Wakeup::clear);
+            bridge.take().or(is_open.then(Vec::new))
+        })
+    }
+
+    fn flush(&self) -> PyResult<()> {
+        self.get(Bridge::flush)
+    }
+
+    fn abort(&self, request: u64) -> PyResult<()> {
+        self.get(|bridge| bridge.abort(Token(request)))
+    }
+
+    fn begin_exit(&self) -> PyResult<()> {
+        self.get(Bridge::begin_exit)
+    }
+
+    fn has_exited(&self) -> PyResult<bool> {
+        self.get(Bridge::has_exited)
+    }
+
+    fn exit(&self) -> PyResult<Option<String>> {
+        self.get(Bridge::exit)
+    }
+
+    fn close(&self, options: &str) -> PyResult<u64> {
+        self.request(|bridge| bridge.close(options))
+    }
+
+    fn ready(&self, options: &str) -> PyResult<u64> {
+        self.request(|bridge| bridge.ready(options))
+    }
+
+    fn health(&self) -> PyResult<u64> {
+        self.request(Bridge::health)
+    }
+
+    fn topic(&self, name: &str, options: &str) -> PyResult<Handle> {
+        self.handle(|bridge| bridge.topic(name, options))
+    }
+
+    fn stream(&self, key: &str, options: &str) -> PyResult<Handle> {
+        self.handle(|bridge| bridge.stream(key, options))
+    }
+
+    fn channel(&self, name: &str, options: &str) -> PyResult<Handle> {
+        self.handle(|bridge| bridge.channel(name, options))
+    }
+
+    fn service(&self, name: &str, options: &str) -> PyResult<Handle> {
+        self.handle(|bridge| bridge.service(name, options))
+    }
+
+    fn pool(&self, options: &str) -> PyResult<Handle> {
+        self.handle(|bridge| bridge.pool(options))
+    }
+
+    fn group(&self, topic: &Handle, name: &str, options: &str, pool: Option<&Handle>) -> PyResult<Handle> {
+        self.handle(|bridge| bridge.group(topic.get()?, name, options, pool.map(Handle::get).transpose()?))
+    }
+
+    fn recurring(&self, topic: &Handle, name: &str, options: &str) -> PyResult<Handle> {
+        self.handle(|bridge| bridge.recurring(topic.get()?, name, options))
+    }
+
+    fn send(&self, to: &Handle, body: &[u8], options: &str) -> PyResult<u64> {
+        self.request(|bridge| bridge.send(to.get()?, Bytes::copy_from_slice(body), options))
+    }
+
+    fn send_abortable(&self, to: &Handle, body: &[u8], options: &str) -> PyResult<u64> {
+        self.request(|bridge| bridge.send_abortable(to.get()?, Bytes::copy_from_slice(body), options))
+    }
+
+    /// `options` has one element for each body, or one for all.
+    fn send_all(&self, to: &Handle, bodies: Vec<Bound<'_, PyBytes>>, options: Vec<String>) -> PyResult<u64> {
+        let bodies = bodies.iter().map(|body| Bytes::copy_from_slice(body.as_bytes()));
+        self.request(|bridge| bridge.send_all(to.get()?, bodies.zip(options.iter().map(String::as_str).cycle())))
+    }
+
+    fn call(&self, service: &Handle, body: &[u8], options: &str) -> PyResult<u64> {
+        self.request(|bridge| bridge.call(service.get()?, Bytes::copy_from_slice(body), options))
+    }
+
+    fn status(&self, group: &Handle, id: &str, wait_options: Option<&str>) -> PyResult<u64> {
+        self.request(|bridge| bridge.status(group.get()?, id, wait_options))
+    }
+
+    fn cancel(&self, topic: &Handle, id: &str) -> PyResult<u64> {
+        self.request(|bridge| bridge.cancel(topic.get()?, id))
+    }
+
+    fn subscribe(&self, channel: &Handle, listener: &Listener) -> PyResult<u64> {
+        self.request(|bridge| bridge.subscribe(channel.get()?, listener.0.get()?, ""))
+    }
+
+    fn read(&self, listener: &Listener) -> PyResult<u64> {
+        self.request(|bridge| bridge.read(listener.0.get()?))
+    }
+
+    fn consume(&self, group: &Handle) -> PyResult<u64> {
+        self.request(|bridge| bridge.consume(group.get()?))
+    }
+
+    fn serve(&self, service: &Handle) -> PyResult<u64> {
+        self.request(|bridge| bridge.serve(service.get()?))
+    }
+
+    fn schedule(&self, recurring: &Handle) -> PyResult<u64> {
+        self.request(|bridge| bridge.schedule(recurring.get()?))
+    }
+
+    fn stop(&self, runners: Vec<u64>) -> PyResult<u64> {
+        self.request(|bridge| bridge.stop(runners.into_iter().map(Token).collect()))
+    }
+
+    fn begin(&self, handler: u64) -> PyResult<bool> {
+        self.get(|bridge| bridge.begin(Token(handler)))
+    }
+
+    fn progress(&self, handler: u64, percent: f64) -> PyResult<()> {
+        self.get(|bridge| bridge.progress(Token(handler), percent as u8))
+    }
+
+    fn done(&self, handler: u64, body: &[u8]) -> PyResult<()> {
+        self.get(|bridge| bridge.settle(Token(handler), Outcome::Done(Bytes::copy_from_slice(body))))
+    }
+
+    fn retry(&self, handler: u64, reason: String, after: Option<f64>) -> PyResult<()> {
+        self.get(|bridge| bridge.settle(Token(handler), Outcome::Retry(reason, after.map(Duration::from_secs_f64))))
+    }
+
+    fn reject(&self, handler: u64, reason: String) -> PyResult<()> {
+        self.get(|bridge| bridge.settle(Token(handler), Outcome::Reject(reason)))
+    }
+
+    fn snooze(&self, handler: u64, after: f64) -> PyResult<()> {
+        self.get(|bridge| bridge.settle(Token(handler), Outcome::Snooze(Duration::from_secs_f64(after))))
+    }
+}
+
+impl Queue {
+    fn open(create: impl FnOnce(Box<dyn Fn() + Send>) -> Result<Bridge, Failure>) -> Result<Self, Failure> {
+        let (wakeup, wake) = Wakeup::new().map_err(Failure::system)?;
+        Ok(Self { bridge: Owned::new(create(Box::new(wake))?), wakeup: Some(wakeup) })
+    }
+
+    fn with<T>(&self, action: impl FnOnce(&Bridge) -> Result<T, Failure>) -> PyResult<T> {
+        guard(|| action(self.bridge.get()?))
+    }
+
+    fn get<T>(&self, action: impl FnOnce(&Bridge) -> T) -> PyResult<T> {
+        self.with(|bridge| Ok(action(bridge)))
+    }
+
+    fn request(&self, start: impl FnOnce(&Bridge) -> Result<Token, Failure>) -> PyResult<u64> {
+        self.with(start).map(|token| token.0)
+    }
+
+    fn handle<T: Any + Send + Sync>(&self, create: impl FnOnce(&Bridge) -> Result<T, Failure>) -> PyResult<Handle> {
+        self.with(create).map(|value| Handle(Owned::new(Box::new(value))))
+    }
+}
+
+/// The settings of a topic, a group or the like, for one client.
+#[pyclass(frozen, module = "flota._native")]
+pub(crate) struct Handle(Owned<Box<dyn Any + Send + Sync>>);
+
+impl Handle {
+    fn get<T: Any>(&self) -> Result<&T, Failure> {
+        Ok(self.0.get()?.downcast_ref().expect("a handle of the right kind"))
+    }
+}
+
+#[pyclass(frozen, module = "flota._native")]
+pub(crate) struct Listener(Owned<flota_bridge::Listener>);
+
+#[pymethods]
+impl Listener {
+    #[new]
+    fn new() -> Self {
+        Self(Owned::new(flota_bridge::Listener::default()))
+    }
+
+    fn counters(&self) -> PyResult<[u64; 3]> {
+        guard(|| Ok(self.0.get()?.counters()))
+    }
+
+    /// Does nothing in a forked child.
+    fn close(&self) {
+        self.0.get().into_iter().for_each(flota_bridge::Listener::close);
+    }
+}

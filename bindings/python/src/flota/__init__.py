@@ -1,0 +1,51 @@
+"""Work queues, broadcast and request-reply on a fleet of Redis or Valkey servers. Start with `connect`."""
+
+from . import _native, options
+from ._broadcast import Broadcast, Listener
+from ._errors import Aborted, Ambiguous, BulkError, CallFailed, FlotaError, InvalidInput, NotSent
+from ._fleet import CloseReport, Diagnostic, Fleet, Health, connect
+from ._group import Group, JobStatus, Pool
+from ._messages import Fence, Job, Published, Request, Stored
+from ._service import Service
+from ._topic import Recurring, Stream, Topic, unique_id
+from ._verdicts import Reject, Retry
+from ._worker import Worker
+
+__version__: str = _native.VERSION
+__all__ = [
+    "Aborted",
+    "Ambiguous",
+    "Broadcast",
+    "BulkError",
+    "CallFailed",
+    "CloseReport",
+    "Diagnostic",
+    "Fence",
+    "Fleet",
+    "FlotaError",
+    "Group",
+    "Health",
+    "InvalidInput",
+    "Job",
+    "JobStatus",
+    "Listener",
+    "NotSent",
+    "Pool",
+    "Published",
+    "Recurring",
+    "Reject",
+    "Request",
+    "Retry",
+    "Service",
+    "Stored",
+    "Stream",
+    "Topic",
+    "Worker",
+    "connect",
+    "options",
+    "unique_id",
+]
+
+# Tracebacks and dead letters show the public names.
+for _error in (FlotaError, *FlotaError.__subclasses__(), Reject, Retry):
+    _error.__module__ = __name__

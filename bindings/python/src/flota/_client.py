@@ -1,0 +1,150 @@
+"""The running client of one process, and the ways of waiting for its results."""
+
+import asyncio
+import contextlib
+import os
+import threading
+from collections.abc import Callable
+
+from ._events import CLOSED, Dispatcher, Event, LoopDispatcher, Start, decode_batch, wait_for_events
+from ._exit import close_at_exit
+from ._native import Queue, Refused
+from ._promise import SIGNAL_CHECK_SECONDS, Promise
+
+# This many waiting threads get their results directly, each through two file descriptors. Further ones share a queue.
+DIRECT_QUEUES = 16
+SWEEP_SECONDS = 1.0
+
+
+class Client:
+    """Its background thread receives diagnostics and the jobs of `def` handlers. Its methods raise `Refused`."""
+
+    def __init__(self, options: str, env: dict[str, str]) -> None:
+        self.pid = os.getpid()
+        self.is_exiting = False
+        self.background = Dispatcher(Queue(options, env))
+        self._thread = threading.Thread(target=self._receive, name="flota-events", daemon=True)
+        self._loops: dict[asyncio.AbstractEventLoop, LoopDispatcher] = {}
+        self._direct: list[Queue | None] = [None] * DIRECT_QUEUES
+        self._is_closing = False
+        self._close_result = CLOSED
+        self._closed: Promise[Event] = Promise()
+
+    def start(self) -> None:
+        close_at_exit(self)
+        # Python 3.12 starts no thread in an exit hook. Sends work without it.
+        with contextlib.suppress(*([] if threading.main_thread().is_alive() else [RuntimeError])):
+            self._thread.start()
+
+    def request(self, start: Start) -> Event:
+        """Blocks until the request has ended. An exception, such as that of Ctrl-C, aborts it."""
+        try:
+            spare = self._direct.pop()
+        except IndexError:
+            # A log handler can send, and runs on the background thread.
+            if threading.current_thread() is self._thread:
+                return _request_directly(self.background.queue.another(), start)
+            return self._request_in_background(start)
+        try:
+            spare = spare or self.background.queue.another()
+            return _request_directly(spare, start)
+        finally:
+            self._direct.append(spare)
+
+    async def arequest(self, start: Start, on_unseen: Callable[[Event], None] | None) -> Event:
+        """A cancellation aborts the request, unless there is an `on_unseen` to take its result."""
+        loop = asyncio.get_running_loop()
+        dispatcher = self.dispatcher_of(loop)
+        future: asyncio.Future[Event] = loop.create_future()
+
+        def finish(event: Event) -> None:
+            if not future.cancelled() and not loop.is_closed():
+                future.set_result(event)
+            elif on_unseen:
+                on_unseen(event)
+
+        token = dispatcher.submit(start, finish)
+        try:
+            return await future
+        except asyncio.CancelledError:
+            if on_unseen is None:
+                dispatcher.abort(token)
+            elif not future.cancelled():
+                on_unseen(future.result())
+            raise
+
+    def dispatcher_of(self, loop: asyncio.AbstractEventLoop) -> LoopDispatcher:
+        dispatcher = self._loops.get(loop)
+        if dispatcher is None:
+            self._sweep()
+            dispatcher = self._loops[loop] = LoopDispatcher(self.background.queue.another(), loop)
+        return dispatcher
+
+    def close(self, options: str) -> Promise[Event]:
+        """Starts to close, which goes on whether or not anybody waits."""
+        if not self._is_closing:
+            self._is_closing = True
+            self.background.submit(lambda queue: queue.close(options), self._on_closed)
+            if self._thread.ident is None:
+                self._receive()
+        return self._closed
+
+    def begin_exit(self) -> None:
+        self.is_exiting = True
+        self.background.freeze()
+        self.background.queue.begin_exit()
+
+    def finish_exit(self) -> list[str]:
+        """Returns the reports of failed sends that no caller has seen."""
+        reports = [dispatcher.queue.exit() for dispatcher in (self.background, *self._loops.values())]
+        self.background.thaw()
+        while self.background.receive():
+            pass
+        return [report for report in reports if report]
+
+    def _on_closed(self, event: Event) -> None:
+        self._close_result = event
+        self.background.queue.begin_exit()
+
+    def _request_in_background(self, start: Start) -> Event:
+        result: Promise[Event] = Promise()
+        token = self.background.submit(start, result.set)
+        try:
+            return result.wait()
+        finally:
+            self.background.abort(token)
+
+    def _receive(self) -> None:
+        # Under gevent, this is a greenlet, which a forked child inherits.
+        with contextlib.suppress(Refused):
+            while self.background.receive():
+                self._sweep()
+                wait_for_events(self.background.queue, SWEEP_SECONDS)
+            self._sweep()
+        self._closed.set(self._close_result)
+
+    def _sweep(self) -> None:
+        """Takes the results of sends that have outlived their loop, and then frees its queue."""
+        for loop, dispatcher in self._loops.copy().items():
+            if loop.is_closed() and not self.is_exiting:
+                dispatcher.queue.flush()
+                dispatcher.receive()
+                if dispatcher.is_idle:
+                    self._loops.pop(loop, None)
+
+
+def _request_directly(queue: Queue, start: Start) -> Event:
+    token = start(queue)
+    try:
+        queue.flush()
+        while True:
+            wait_for_events(queue, SIGNAL_CHECK_SECONDS)
+            if (batch := queue.take()) is None:
+                return CLOSED
+            for event in decode_batch(batch):
+                # The others are results of aborted requests.
+                if event[1] == token:
+                    return event
+    except BaseException:
+        queue.abort(token)
+        raise

@@ -1,0 +1,148 @@
+"""Starts a client on first use in each process, so that a fleet and its topics can be created at import."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import weakref
+from collections.abc import Callable
+from typing import NoReturn
+
+from ._client import Client
+from ._errors import checked, failure_of
+from ._events import REJECTED, RESOLVED, Event
+from ._native import Handle, Queue, Refused, check_connection
+from ._promise import Promise
+
+Start = Callable[[Client, Queue], int]
+
+# The options that still apply to the brokers of a test.
+PORTABLE_OPTIONS = ("namespace", "service", "wait", "body_bytes", "pending_bytes", "slow_when_failing")
+
+_connections: weakref.WeakValueDictionary[int, Connection] = weakref.WeakValueDictionary()
+_test_brokers: list[str] | None = None
+
+
+class Connection:
+    """Has no lock, because a fork or a switch of greenlets could leave one held."""
+
+    def __init__(self, options: str) -> None:
+        with checked():
+            check_connection(options)
+        self._options = options
+        # By process id, which is checked on each use because servers such as uWSGI fork without Python's hooks.
+        self._clients: dict[int, Client] = {}
+        self._closed_in: int | None = None
+        _connections[id(self)] = self
+        weakref.finalize(self, _abandon, self._clients).atexit = False
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("cannot pickle a fleet or its topics; define them in a module that each process imports")
+
+    def client(self) -> Client:
+        pid = os.getpid()
+        client = self._clients.get(pid)
+        if client is not None and not client.is_exiting:
+            return client
+        if self._closed_in == pid:
+            raise Refused('["closed", "the client is closed", false]')
+        # An exit hook that runs after Flota's gets a new client.
+        for owner, stale in self._clients.copy().items():
+            if owner != pid or stale.is_exiting:
+                self._clients.pop(owner, None)
+        created = Client(*self._settings())
+        client = self._clients.setdefault(pid, created)
+        if client is created:
+            try:
+                client.start()
+            except BaseException:
+                _abandon(self._clients)
+                raise
+        return client
+
+    def request(self, start: Start) -> Event:
+        try:
+            client = self.client()
+            return client.request(functools.partial(start, client))
+        except Refused as refused:
+            return rejection(refused)
+
+    async def arequest(self, start: Start, on_unseen: Callable[[Event], None] | None = None) -> Event:
+        try:
+            client = self.client()
+            return await client.arequest(functools.partial(start, client), on_unseen)
+        except Refused as refused:
+            return rejection(refused)
+
+    def close(self, options: str) -> Promise[Event]:
+        self._closed_in = os.getpid()
+        if (client := self._clients.get(self._closed_in)) and not client.is_exiting:
+            return client.close(options)
+        unused: Promise[Event] = Promise()
+        unused.set((RESOLVED, 0, 0, b""))
+        return unused
+
+    def reopen(self) -> None:
+        if self._closed_in == os.getpid():
+            self._closed_in = None
+            self._clients.clear()
+
+    def _settings(self) -> tuple[str, dict[str, str]]:
+        env = {_lossy(name): _lossy(value) for name, value in os.environb.copy().items()}
+        if _test_brokers is None:
+            return self._options, env
+        options = {name: value for name, value in json.loads(self._options).items() if name in PORTABLE_OPTIONS}
+        return json.dumps(options | {"brokers": _test_brokers}), {"FLOTA_NAMESPACE": env.get("FLOTA_NAMESPACE", "")}
+
+
+class LazyHandle:
+    """Checks the settings of a topic, a group or the like at once, and creates its handle for each client."""
+
+    def __init__(self, connection: Connection, create: Callable[[Queue], Handle]) -> None:
+        self.connection = connection
+        self._create = create
+        with checked():
+            create(_checker(os.getpid()))
+        self._bound: tuple[Client, Handle] | None = None
+
+    def get(self, client: Client) -> Handle:
+        bound = self._bound
+        if bound is None or bound[0] is not client:
+            bound = self._bound = (client, self._create(client.background.queue))
+        return bound[1]
+
+    def part(self, queue: Queue) -> Handle:
+        """Returns the handle for use in the `create` of another."""
+        return self._create(queue) if queue.fileno() < 0 else self.get(self.connection.client())
+
+
+def redirect(brokers: list[str] | None) -> list[str] | None:
+    """Closes all clients, and lets the next ones use these brokers. Returns the previous brokers."""
+    global _test_brokers
+    previous, _test_brokers = _test_brokers, brokers
+    connections = [connection for reference in _connections.valuerefs() if (connection := reference())]
+    for closed in [connection.close('{"grace": 1}') for connection in connections]:
+        closed.wait()
+    for connection in connections:
+        connection.reopen()
+    return previous
+
+
+def rejection(refused: Refused) -> Event:
+    return REJECTED, 0, failure_of(refused), b""
+
+
+@functools.lru_cache(maxsize=1)
+def _checker(pid: int) -> Queue:
+    return Queue.closed()
+
+
+def _abandon(clients: dict[int, Client]) -> None:
+    """Ends the threads of a client that nothing can use any more, once its sends have finished."""
+    if client := clients.pop(os.getpid(), None):
+        client.background.queue.begin_exit()
+
+
+def _lossy(text: bytes) -> str:
+    return text.decode(errors="replace")

@@ -1,0 +1,143 @@
+"""Reads the bridge's events, and passes each to the request that it belongs to."""
+
+import asyncio
+import contextvars
+import logging
+import select
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from ._errors import to_error
+from ._log import log, log_diagnostic
+from ._native import Queue
+
+RESOLVED, REJECTED, HANDLE, INTERRUPT, LOG, ITEM = range(6)
+
+Event = tuple[int, int, Any, bytes]
+"""The kind, the token, the value and the body."""
+Start = Callable[[Queue], int]
+"""Starts a request, and returns its token."""
+
+CLOSED: Event = (REJECTED, 0, ("closed", "the client is closed", True), b"")
+# Handlers that never yield make one turn of a loop long, and their acknowledgements must not wait for its end.
+MAX_FLUSH_DELAY = 0.005
+
+
+def decode_batch(batch: bytes) -> list[Event]:
+    events, at = [], 0
+    if batch:
+        for kind, token, size, value in msgspec.json.decode(batch[-4 - int.from_bytes(batch[-4:], "little") : -4]):
+            events.append((kind, token, value, batch[at : at + size]))
+            at += size
+    return events
+
+
+def value_of(event: Event, *, is_send: bool = False) -> Any:
+    if event[0] == REJECTED:
+        raise to_error(event[2], is_send=is_send)
+    return event[2]
+
+
+def wait_for_events(queue: Queue, seconds: float) -> None:
+    # Looked up each time, because gevent replaces it with one that lets other greenlets run.
+    poll = select.poll()
+    poll.register(queue.fileno(), select.POLLIN)
+    poll.poll(seconds * 1000)
+
+
+class Dispatcher:
+    """A queue with a callback for each pending request. Any thread can submit, and one at a time receives."""
+
+    def __init__(self, queue: Queue) -> None:
+        self.queue = queue
+        self.interrupts: dict[int, Callable[[str, str], None]] = {}
+        self._pending: dict[int, Callable[[Event], None]] = {}
+        # Keeps a result from being taken before its callback is known. A signal handler can enter it again.
+        self._lock = threading.RLock()
+        self._is_frozen = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._pending
+
+    def submit(self, start: Start, callback: Callable[[Event], None]) -> int:
+        with self._lock:
+            token = start(self.queue)
+            self._pending[token] = callback
+        self.flush()
+        return token
+
+    def flush(self) -> None:
+        self.queue.flush()
+
+    def abort(self, token: int) -> None:
+        self._pending.pop(token, None)
+        self.queue.abort(token)
+
+    def receive(self) -> bool:
+        """Dispatches one batch. Returns whether more can come."""
+        with self._lock:
+            if self._is_frozen:
+                return False
+            batch = self.queue.take()
+        if batch is None:
+            for interrupt in list(self.interrupts.values()):
+                interrupt("stopped", "the client has closed, and the grace period is over")
+            while self._pending:
+                self._pending.popitem()[1](CLOSED)
+            return False
+        for event in decode_batch(batch):
+            try:
+                self._dispatch(event)
+            except Exception as error:
+                log(logging.ERROR, "internal", "cannot dispatch an event", error)
+        return True
+
+    def freeze(self) -> None:
+        """Leaves further events in the queue, where the bridge counts the failed sends among them."""
+        self._is_frozen = True
+
+    def thaw(self) -> None:
+        self._is_frozen = False
+
+    def _dispatch(self, event: Event) -> None:
+        kind, token, value, _ = event
+        if kind == HANDLE:
+            self._pending[value[0]](event)
+        elif kind == LOG:
+            log_diagnostic(value)
+        elif kind == INTERRUPT:
+            if interrupt := self.interrupts.get(token):
+                interrupt(*value)
+        elif callback := self._pending.get(token) if kind == ITEM else self._pending.pop(token, None):
+            callback(event)
+
+
+class LoopDispatcher(Dispatcher):
+    """Receives on an event loop, and wakes the client's thread once for each turn of it."""
+
+    def __init__(self, queue: Queue, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(queue)
+        self._loop = loop
+        self._flush_by: float | None = None
+        # The reader must not keep the context of the request that happens to be first.
+        contextvars.Context().run(loop.add_reader, queue.fileno(), self._on_readable)
+
+    def flush(self) -> None:
+        if self._flush_by is None:
+            self._flush_by = time.monotonic() + MAX_FLUSH_DELAY
+            self._loop.call_soon(self._flush_now)
+        elif time.monotonic() > self._flush_by:
+            self._flush_now()
+
+    def _flush_now(self) -> None:
+        self._flush_by = None
+        self.queue.flush()
+
+    def _on_readable(self) -> None:
+        if not self.receive():
+            self._loop.remove_reader(self.queue.fileno())

@@ -1,0 +1,168 @@
+"""Marks the application's functions as handlers, and reports how each call ends. The bridge decides everything else."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import inspect
+import logging
+import types
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar, cast
+
+from ._arguments import describe
+from ._codec import Codec
+from ._connection import Connection
+from ._errors import Aborted, checked, invalid
+from ._events import Dispatcher, Event
+from ._log import log
+from ._native import Queue
+from ._signals import SecondSignal
+from ._verdicts import Reject, explain, is_deliberate, verdict_of
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+UNFINISHED = (types.CoroutineType, types.GeneratorType, types.AsyncGeneratorType)
+STOPS = (Aborted, asyncio.CancelledError)
+
+
+@dataclass(frozen=True, eq=False)
+class Source:
+    """A group, a service or a schedule, as a worker sees it."""
+
+    title: str
+    connection: Connection
+    codecs: tuple[Codec, ...]
+    concurrency: int | None
+    start: Callable[[Queue, int | None], int]
+    """Starts a runner with this concurrency."""
+    decode: Callable[[Call, Any, bytes], object]
+    """Builds the handler's argument from the details and the body of an event."""
+    encode: Callable[[Any], bytes]
+    has_jobs: bool = False
+
+    def decorate(self, function: F) -> F:
+        """Returns a wrapper, because a function can serve several workers, and a method takes no attributes."""
+        if not callable(function):
+            raise invalid(f"a handler must be a function, not {describe(function)}")
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise invalid("a handler must not be a generator, because its body would never run")
+
+        def handler(*args: object, **kwargs: object) -> object:
+            return function(*args, **kwargs)
+
+        async def async_handler(*args: object, **kwargs: object) -> object:
+            return await function(*args, **kwargs)
+
+        wrapper = functools.wraps(function)(async_handler if is_async(function) else handler)
+        vars(wrapper).update(_flota_sources=(*sources_of(function), self), _flota_wrapper=wrapper)
+        return cast(F, wrapper)
+
+
+def sources_of(function: object) -> tuple[Source, ...]:
+    return getattr(function, "_flota_sources", ())
+
+
+def unwrap(function: Any) -> Any:
+    """Skips the wrappers of `decorate`, but not those of other decorators."""
+    while getattr(function, "_flota_wrapper", None) is function:
+        function = vars(function)["__wrapped__"]
+    return function
+
+
+def is_async(function: Callable[..., object]) -> bool:
+    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
+
+
+class Call:
+    """One call of a handler."""
+
+    __slots__ = ("_dispatcher", "_event", "_snooze", "_source", "aborted", "task")
+
+    def __init__(self, dispatcher: Dispatcher, source: Source, event: Event) -> None:
+        self._dispatcher, self._source, self._event = dispatcher, source, event
+        self._snooze: float | None = None
+        self.aborted: Aborted | None = None
+        self.task: asyncio.Task[None] | None = None
+        dispatcher.interrupts[event[1]] = self._interrupt
+
+    def run(self, function: Callable[[Any], object]) -> None:
+        _, token, value, body = self._event
+        try:
+            if self._dispatcher.queue.begin(token):
+                self._succeed(function(self._source.decode(self, value[1], body)))
+        except BaseException as error:
+            self._fail(error)
+        finally:
+            del self._dispatcher.interrupts[token]
+
+    async def arun(self, function: Callable[[Any], Any]) -> None:
+        _, token, value, body = self._event
+        try:
+            if self._dispatcher.queue.begin(token):
+                self._succeed(await function(self._source.decode(self, value[1], body)))
+        except GeneratorExit:
+            raise
+        except BaseException as error:
+            self._fail(error)
+            if isinstance(error, (KeyboardInterrupt, SecondSignal)):
+                raise
+        finally:
+            del self._dispatcher.interrupts[token]
+            self.task = None
+        self._dispatcher.flush()
+
+    def progress(self, percent: float) -> None:
+        with checked():
+            self._dispatcher.queue.progress(self._event[1], percent)
+
+    def snooze(self, seconds: float) -> None:
+        if self._event[1] not in self._dispatcher.interrupts:
+            raise invalid("cannot snooze a job after its handler has returned")
+        self._snooze = seconds
+
+    def _interrupt(self, code: str, message: str) -> None:
+        if self.aborted is not None and self.aborted.code == code:
+            return
+        self.aborted = Aborted(code, message)
+        if self.task is not None:
+            with contextlib.suppress(RuntimeError):  # The loop has closed.
+                self.task.cancel()
+        if code != "cancelled":
+            self._log(logging.WARNING, "handler_aborted", f"is asked to stop: {message}")
+
+    def _succeed(self, returned: object) -> None:
+        if isinstance(returned, UNFINISHED):
+            if isinstance(returned, types.CoroutineType):
+                returned.close()
+            raise TypeError(
+                f"the handler returned a {type(returned).__name__} without running it; use async def and await"
+            )
+        if self._snooze is None:
+            self._dispatcher.queue.done(self._event[1], self._source.encode(returned))
+        else:
+            self._dispatcher.queue.snooze(self._event[1], self._snooze)
+
+    def _fail(self, error: BaseException) -> None:
+        queue, token = self._dispatcher.queue, self._event[1]
+        if error.__traceback__ and error.__traceback__.tb_next:
+            BaseException.with_traceback(error, error.__traceback__.tb_next)
+        verdict, (summary, details) = verdict_of(error), explain(error)
+        has_obeyed = self.aborted and self.aborted.code != "handler_timeout" and isinstance(error, STOPS)
+        if is_deliberate(error):
+            self._log(logging.WARNING, "handler_failed", f"raised {type(error).__name__}: {summary}")
+        elif not has_obeyed:
+            self._log(logging.ERROR, "handler_failed", f"failed: {summary}", error)
+        # The caller of a service has no use for file names.
+        reason = f"{summary}\n{details}" if details and self._source.has_jobs else summary
+        if isinstance(verdict, Reject):
+            queue.reject(token, reason)
+        else:
+            queue.retry(token, reason, getattr(verdict, "after", None))
+
+    def _log(self, level: int, code: str, predicate: str, error: BaseException | None = None) -> None:
+        details = self._event[2][1]
+        job = f" (job {details[0]}, attempt {details[3]})" if self._source.has_jobs else ""
+        log(level, code, f"the handler of {self._source.title}{job} {predicate}", error)

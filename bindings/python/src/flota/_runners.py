@@ -1,0 +1,113 @@
+"""One run of a worker: a runner of the bridge for each of its handlers."""
+
+import asyncio
+import contextvars
+import logging
+import threading
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from ._client import Client
+from ._errors import checked, to_error
+from ._events import CLOSED, HANDLE, REJECTED, Event
+from ._handlers import Call, Source, is_async
+from ._log import log
+from ._native import Refused
+from ._promise import Promise
+from ._threads import Threads
+
+Handler = tuple[Source, Callable[[Any], Any]]
+
+# Each thread usually holds a database connection, so the default of async handlers would be too many.
+DEFAULT_THREADS = 8
+
+
+class Runners:
+    """They stop together, when asked, when one fails, or when all have ended."""
+
+    def __init__(self, handlers: Sequence[Handler]) -> None:
+        self.stopped: Promise[None] = Promise()
+        self.error: BaseException | None = None
+        self._handlers = handlers
+        self._tokens: dict[Client, list[int]] = {}
+        self._ended: list[Event] = []
+        self._stopping: set[Client] = set()
+        self.is_stopping = False
+        # Free from the end of `start` until the first `stop`.
+        self._may_stop = threading.Lock()
+        self._may_stop.acquire()
+
+    def start(self) -> None:
+        """Async handlers run on the loop of the caller."""
+        try:
+            for source, _ in self._handlers:
+                for codec in source.codecs:
+                    codec.check()
+            with checked():
+                for source, function in self._handlers:
+                    self._start(source, function)
+        except BaseException as error:
+            self.error = error
+        self._may_stop.release()
+        if self.is_stopping or self.error:
+            self.stop()
+
+    def stop(self) -> None:
+        """Does not wait. The background thread sets `stopped`, even if a handler blocks its loop."""
+        self.is_stopping = True
+        if self._may_stop.acquire(blocking=False):
+            self._stopping.update(self._tokens)
+            for client in self._tokens:
+                self._stop(client)
+            if not self._tokens:
+                self.stopped.set(None)
+
+    def _start(self, source: Source, function: Callable[[Any], Any]) -> None:
+        client, concurrency = source.connection.client(), source.concurrency
+        dispatcher, threads = client.background, None
+        if is_async(function):
+            loop, context = asyncio.get_running_loop(), contextvars.copy_context()
+            dispatcher = client.dispatcher_of(loop)
+        else:
+            concurrency = concurrency or DEFAULT_THREADS
+            threads = Threads(function, concurrency, dispatcher.queue.flush)
+
+        def on_event(event: Event) -> None:
+            if event[0] != HANDLE:
+                if threads:
+                    threads.close()
+                self._on_end(source, event)
+            elif threads:
+                threads.submit(Call(dispatcher, source, event))
+            elif loop.is_closed():
+                self.stop()
+                dispatcher.queue.begin(event[1])  # Releases the message.
+            else:
+                call = Call(dispatcher, source, event)
+                call.task = context.run(loop.create_task, call.arun(function))
+
+        token = dispatcher.submit(lambda queue: source.start(queue, concurrency), on_event)
+        self._tokens.setdefault(client, []).append(token)
+        dispatcher.queue.flush()
+        log(logging.INFO, "handler_started", f"started the handler of {source.title}")
+
+    def _on_end(self, source: Source, event: Event) -> None:
+        if event[0] == REJECTED:
+            error = to_error(event[2])
+            self.error = self.error or error
+            log(logging.ERROR, error.code, f"the worker stops, because {source.title} has failed: {error}")
+        self._ended.append(event)
+        if self.error or len(self._ended) == len(self._handlers):
+            self.stop()
+
+    def _stop(self, client: Client) -> None:
+        def on_stopped(_: Event) -> None:
+            self._stopping.discard(client)
+            if not self._stopping:
+                self.stopped.set(None)
+
+        try:
+            client.background.submit(lambda queue: queue.stop(self._tokens[client]), on_stopped)
+        except Refused:
+            # The client has closed, which has ended its runners.
+            on_stopped(CLOSED)

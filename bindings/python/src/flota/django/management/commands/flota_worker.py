@@ -1,0 +1,40 @@
+"""The command `manage.py flota_worker`."""
+
+import logging
+import sys
+from typing import Any
+
+from django.conf import settings
+from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.tasks.exceptions import InvalidTaskBackend
+
+from flota import _supervisor
+from flota.django import worker
+
+
+class Command(BaseCommand):
+    help = "Run tasks until SIGTERM or Ctrl-C, then let the running ones finish. A second signal abandons them."
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        parser.add_argument("args", metavar="QUEUE", nargs="*", help="the queues to consume (default: all)")
+        parser.add_argument("--backend", default="default", help="the backend's key in TASKS (default: default)")
+        parser.add_argument(
+            "--processes", metavar="N", type=int, help="run N child processes, and replace any that dies"
+        )
+
+    def handle(self, *queues: str, backend: str, processes: int | None, verbosity: int, **options: Any) -> None:
+        if processes is not None and processes < 1:
+            raise CommandError(f"--processes must be at least 1, not {processes}")
+        try:
+            runner = worker(*queues, backend=backend)
+        except InvalidTaskBackend as error:
+            raise CommandError(error) from error
+        if not settings.LOGGING and not logging.root.handlers:
+            handler = logging.StreamHandler()
+            handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(name)s[%(process)d]: %(message)s"))
+            # By default, Django prints its own records only with DEBUG.
+            for logger in map(logging.getLogger, ["flota"] if settings.DEBUG else ["flota", "django.tasks"]):
+                logger.addHandler(handler)
+                logger.setLevel(logging.INFO if verbosity else logging.WARNING)
+        if status := _supervisor.run(lambda: runner, processes):
+            sys.exit(status)

@@ -7,6 +7,7 @@ import gc
 import logging
 import os
 import signal
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -31,10 +32,10 @@ def test_repeated_and_concurrent_loops_share_a_client_and_free_their_sockets(fle
 
 
 def test_an_unreferenced_fleet_frees_its_threads_and_sockets(flota_brokers):
-    before, threads = descriptors(), threading.active_count()
+    before, threads = descriptors(), len(sys._current_frames())
     for _ in range(10):
         flota.connect().topic("t").send(1)
-    until(lambda: descriptors() <= before + 4 and threading.active_count() <= threads)
+    until(lambda: descriptors() <= before + 4 and len(sys._current_frames()) <= threads)
 
 
 def test_a_fleet_and_a_worker_serve_one_lifespan_after_another(fleet):

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 from uuid import uuid4
 
 import pytest
-from processes import PATIENCE, until
+from processes import PATIENCE
 
 import flota
 
@@ -42,14 +42,13 @@ def test_a_bulk_send_that_partly_fails_has_the_result_of_each_message(flota_brok
     assert [type(result) for result in raised.value.results] == [flota.Stored, flota.InvalidInput, flota.Stored]
 
 
-def test_many_threads_share_one_client_and_get_their_own_results(fleet, flota_brokers):
+def test_many_threads_get_their_own_results(fleet, flota_brokers):
     flota_brokers.kill()
     ids, topic = [str(uuid4()) for _ in range(500)], fleet.topic("t", wait="5m")
     with ThreadPoolExecutor(50) as threads:
         stored = threads.map(lambda id: topic.send(1, id=id).id, ids)
         flota_brokers.restart()
         assert list(stored) == ids
-    until(lambda: [thread.name for thread in threading.enumerate()].count("flota-events") == 1)
 
 
 def test_errors_and_health_tell_of_a_dead_broker_and_a_closed_client(fleet, flota_brokers):

@@ -1,5 +1,6 @@
 """The running client of one process, and the ways of waiting for its results."""
 
+import _thread
 import asyncio
 import contextlib
 import os
@@ -23,7 +24,7 @@ class Client:
         self.pid = os.getpid()
         self.is_exiting = False
         self.background = Dispatcher(Queue(options, env))
-        self._thread = threading.Thread(target=self._receive, name="flota-events", daemon=True)
+        self._thread: int | None = None
         self._loops: dict[asyncio.AbstractEventLoop, LoopDispatcher] = {}
         self._direct: list[Queue | None] = [None] * DIRECT_QUEUES
         self._is_closing = False
@@ -32,9 +33,13 @@ class Client:
 
     def start(self) -> None:
         close_at_exit(self)
-        # Python 3.12 starts no thread in an exit hook. Sends work without it.
-        with contextlib.suppress(*([] if threading.main_thread().is_alive() else [RuntimeError])):
-            self._thread.start()
+        try:
+            # `threading` prints an error when one of its threads ends after gevent's patches or a greenlet's fork.
+            self._thread = _thread.start_new_thread(self._receive, ())
+        except RuntimeError:
+            # Python 3.12 starts no thread in an exit hook. Sends work without it.
+            if threading.main_thread().is_alive():
+                raise
 
     def request(self, start: Start) -> Event:
         """Blocks until the request has ended. An exception, such as that of Ctrl-C, aborts it."""
@@ -42,7 +47,7 @@ class Client:
             spare = self._direct.pop()
         except IndexError:
             # A log handler can send, and runs on the background thread.
-            if threading.current_thread() is self._thread:
+            if threading.get_ident() == self._thread:
                 return _request_directly(self.background.queue.another(), start)
             return self._request_in_background(start)
         try:
@@ -85,7 +90,7 @@ class Client:
         if not self._is_closing:
             self._is_closing = True
             self.background.submit(lambda queue: queue.close(options), self._on_closed)
-            if self._thread.ident is None:
+            if self._thread is None:
                 self._receive()
         return self._closed
 

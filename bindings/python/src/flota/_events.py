@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import importlib
 import logging
 import select
 import threading
@@ -12,6 +13,7 @@ from typing import Any
 import msgspec
 
 from ._errors import to_error
+from ._gevent import has_green_threads
 from ._log import log, log_diagnostic
 from ._native import Queue
 
@@ -43,8 +45,8 @@ def value_of(event: Event, *, is_send: bool = False) -> Any:
 
 
 def wait_for_events(queue: Queue, seconds: float) -> None:
-    # Looked up each time, because gevent replaces it with one that lets other greenlets run.
-    poll = select.poll()
+    # A greenlet must let the others run, even if `select` is not patched.
+    poll = (importlib.import_module("gevent.select") if has_green_threads() else select).poll()
     poll.register(queue.fileno(), select.POLLIN)
     poll.poll(seconds * 1000)
 
@@ -87,8 +89,9 @@ class Dispatcher:
         if batch is None:
             for interrupt in list(self.interrupts.values()):
                 interrupt("stopped", "the client has closed, and the grace period is over")
-            while self._pending:
-                self._pending.popitem()[1](CLOSED)
+            for token in list(self._pending):
+                if callback := self._pending.pop(token, None):
+                    callback(CLOSED)
             return False
         for event in decode_batch(batch):
             try:

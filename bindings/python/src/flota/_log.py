@@ -7,13 +7,13 @@ from typing import Any
 
 LEVELS = {"info": logging.INFO, "warn": logging.WARNING, "error": logging.ERROR}
 
-_logger = logging.getLogger("flota")
-
 
 def log(level: int, code: str, message: str, error: BaseException | None = None, **fields: object) -> None:
     try:
+        # Not created at import, because `dictConfig` disables the loggers that exist.
+        logger = logging.getLogger("flota")
         # The code is part of the template, by which error trackers group records.
-        _logger.log(level, f"%s [{code}]", _escape(message), exc_info=error, extra={"code": code, **fields})
+        logger.log(level, f"%s [{code}]", _escape(message), exc_info=error, extra={"code": code, **fields})
     except Exception as failure:
         # A log handler that fails must neither hide the report nor stop the client.
         print_error(code, f"{message} (logging failed with {type(failure).__name__})")

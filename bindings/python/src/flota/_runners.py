@@ -62,6 +62,11 @@ class Runners:
             if not self._tokens:
                 self.stopped.set(None)
 
+    def give_up(self, error: BaseException) -> None:
+        """Ends the wait for running handlers."""
+        self.error = error
+        self.stopped.set(None)
+
     def _start(self, source: Source, function: Callable[[Any], Any]) -> None:
         client, concurrency = source.connection.client(), source.concurrency
         dispatcher, threads = client.background, None
@@ -106,7 +111,12 @@ class Runners:
             if not self._stopping:
                 self.stopped.set(None)
 
+        def announce(_: Event) -> None:
+            log(logging.INFO, "worker_stopping", "the worker is stopping; running handlers have their grace period")
+
         try:
+            # The empty request moves the report to the background thread, because a signal handler must not log.
+            client.background.submit(lambda queue: queue.stop([]), announce)
             client.background.submit(lambda queue: queue.stop(self._tokens[client]), on_stopped)
         except Refused:
             # The client has closed, which has ended its runners.

@@ -16,11 +16,11 @@ _forking = threading.local()
 
 
 class SecondSignal(SystemExit):
-    """Ends the process without waiting for handlers. Unlike a handler's own `SystemExit`, it is not a failed job."""
+    """Ends the process without waiting for handlers. A handler's own `SystemExit` only fails its job."""
 
 
 @contextmanager
-def stop_on_signal(stop: Callable[[], None]) -> Iterator[None]:
+def stop_on_signal(stop: Callable[[], None], give_up: Callable[[BaseException], None]) -> Iterator[None]:
     """Does nothing outside the main thread."""
     if threading.current_thread() is not threading.main_thread():
         yield
@@ -42,6 +42,8 @@ def stop_on_signal(stop: Callable[[], None]) -> Iterator[None]:
         elif time.monotonic() - first_at > REPEAT_SECONDS:
             restore()
             if is_running:
+                # Under gevent, the exception can land in the greenlet of a handler.
+                give_up(SecondSignal(128 + number))
                 raise SecondSignal(128 + number)
             signal.raise_signal(number)
 

@@ -7,13 +7,13 @@ import contextlib
 import contextvars
 import inspect
 import os
-import sys
 import threading
 from collections.abc import Callable
 from typing import Any
 
 from ._arguments import describe
 from ._errors import invalid
+from ._gevent import has_green_threads
 from ._handlers import is_async, sources_of, unwrap
 from ._promise import Promise
 from ._runners import Handler, Runners
@@ -41,7 +41,7 @@ class Worker:
     def run(self) -> None:
         """Runs until SIGTERM, Ctrl-C, `stop` or the close of the fleet. A second signal does not wait for handlers."""
         runners = self._prepare()
-        with stop_on_signal(runners.stop):
+        with stop_on_signal(runners.stop, runners.give_up):
             try:
                 self._start(runners)
                 runners.stopped.wait()
@@ -52,7 +52,8 @@ class Worker:
     async def arun(self) -> None:
         """Like `run`, and also stops when cancelled. It leaves the signals to a server that handles SIGTERM."""
         runners = self._prepare()
-        with contextlib.nullcontext() if is_handled_by_application() else stop_on_signal(runners.stop):
+        signals = stop_on_signal(runners.stop, runners.give_up)
+        with contextlib.nullcontext() if is_handled_by_application() else signals:
             runners.start()
             try:
                 await runners.stopped.await_()
@@ -94,8 +95,7 @@ class Worker:
         previous = self._runners.get(os.getpid())
         if previous and not previous.is_stopping:
             raise invalid("this worker is running already")
-        monkey = sys.modules.get("gevent.monkey")
-        if self._has_async() and monkey and monkey.is_module_patched("threading"):
+        if self._has_async() and has_green_threads():
             raise invalid("async def handlers cannot run under gevent; use def, which runs on a greenlet")
         runners = self._runners[os.getpid()] = Runners(self._handlers)
         # `stop` can overtake a `run` on a new thread.

@@ -1,0 +1,9 @@
+"""Detects gevent, whose patches turn this package's threads into greenlets."""
+
+import sys
+
+
+def has_green_threads() -> bool:
+    # Another thread may be in the middle of importing the module.
+    is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
+    return bool(is_patched and is_patched("threading"))

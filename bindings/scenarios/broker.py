@@ -41,6 +41,9 @@ class Broker:
     def pending(self) -> int:
         return sum(group["pending"] for group in self.groups())
 
+    def is_idle(self) -> bool:
+        return not any(group["pending"] or group["lag"] for group in self.groups())
+
     def kill(self) -> None:
         os.kill(self._pid, signal.SIGKILL)
 

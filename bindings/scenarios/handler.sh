@@ -5,7 +5,8 @@ set -eu
 ledger=$1 gate=$2 body=$(cat)
 
 record() {
-  printf '{"event":"%s","actor":"rust","body":%s,"id":"%s","attempt":%s}\n' "$1" "$body" "$FLOTA_ID" "$FLOTA_ATTEMPT" >>"$ledger"
+  printf '{"event":"%s","actor":"rust","body":%s,"id":"%s","attempt":%s,"broker":"%s"}\n' \
+    "$1" "$body" "$FLOTA_ID" "$FLOTA_ATTEMPT" "$FLOTA_BROKER" >>"$ledger"
 }
 
 record start

@@ -46,13 +46,7 @@ class Ledger:
 
     def assert_serial(self, sent: list[Json], queue_of: Callable[[Json], Hashable]) -> None:
         """Checks that each body was handled once, and that those of one queue ran one at a time, in the order sent."""
-        assert sorted(self.names("start")) == sorted(names(sent)), f"sent {len(sent)}, started {self.names('start')}"
-        queues = defaultdict(list)
-        for event in self.events("start", "end"):
-            queues[queue_of(event)].append((sent.index(event["body"]), event["event"]))
-        for queue, steps in queues.items():
-            expected = [(position, step) for position in sorted(dict(steps)) for step in ("start", "end")]
-            assert steps == expected, f"the jobs of {queue} overlap or are out of order: {steps}"
+        assert_serial(self.events("start", "end"), sent, queue_of)
 
     def summary(self) -> str:
         """Returns the last warnings and the last other events, to explain a failure."""
@@ -66,6 +60,25 @@ class Ledger:
             for line in file.read().split(b"\n")[:-1]:
                 self._events.append(json.loads(line))
                 self._offset += len(line) + 1
+
+
+def assert_serial(events: list[Json], sent: list[Json], queue_of: Callable[[Json], Hashable]) -> None:
+    """Applies `Ledger.assert_serial` to a selection of starts and ends."""
+    started = names(event["body"] for event in events if event["event"] == "start")
+    assert sorted(started) == sorted(names(sent)), f"sent {len(sent)}, started {started}"
+    for queue, steps in queues(events, sent, queue_of).items():
+        expected = [(position, step) for position in sorted(dict(steps)) for step in ("start", "end")]
+        assert steps == expected, f"the jobs of {queue} overlap or are out of order: {steps}"
+
+
+def queues(
+    events: list[Json], sent: list[Json], queue_of: Callable[[Json], Hashable]
+) -> dict[Any, list[tuple[int, str]]]:
+    """Returns the events of each queue, as pairs of the body's position in `sent` and the event's kind."""
+    steps = defaultdict(list)
+    for event in events:
+        steps[queue_of(event)].append((sent.index(event["body"]), event["event"]))
+    return steps
 
 
 def names(bodies: Iterable[Json]) -> list[str]:

@@ -38,14 +38,10 @@ class Drain(Scenario):
             worker.consume({"source_options": {"partitions": 2}}, order="key", track="1h", limit=LIMIT)
         self.load(lambda: len({job["actor"] for job in self.ledger.events("end")}) == 2, "a worker is idle")
         store = self.ledger.events("end")[0]["store"]
-        (self.drained,) = (broker for broker in self.brokers if broker.call("GET", "shop:streaming:mq:store") == store)
+        (self.drained,) = (broker for broker in self.brokers if self.store_id(broker) == store)
 
     def drain(self, *flags):
-        drain = self.start_flota("drain", self.drained.address, *flags)
-        self.load(lambda: drain.popen.poll() is not None, "the drain does not end")
-        self.assertEqual(drain.wait(), 0)
-        self.drained.kill()
-        self.brokers.remove(self.drained)
+        self.sent += self.drain_under_load(self.producer, self.drained, *flags, partitions=2)
 
     def finish_load(self):
         before = len(self.sent)
@@ -60,8 +56,7 @@ class Drain(Scenario):
         for job in (ends[0], ends[-1]):
             (status,) = self.flota("job", "show", TOPIC, job["id"])
             self.assertEqual((status["state"], json.loads(status["result"])), ("done", job["body"]))
-        for broker in self.brokers:
-            self.assertEqual([key for key in broker.call("KEYS", "*") if not key.startswith("shop:")], [])
+        self.assert_in_namespace()
         self.assert_settled()
 
     def load(self, condition, what):

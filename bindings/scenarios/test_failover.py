@@ -2,10 +2,9 @@
 
 import time
 
-from broker import Broker, pairs
 from ledger import names
 from scenario import Scenario
-from support import answers, free_port, wait_for, wait_for_all
+from support import wait_for, wait_for_all
 
 
 class Failover(Scenario):
@@ -36,8 +35,7 @@ class Failover(Scenario):
         burst = self.bodies(1000, sleep_ms=500)
         producer.send(burst, "record", replicas=1)
         self.ledger.wait("sent", body=burst[0])
-        primary.kill()
-        self.brokers.remove(primary)
+        self.remove_broker(primary)
         sent += burst + self.send_until(producer, lambda: replica.info("role") == "master", "no promotion", replicas=1)
         self.start_replica(replica)
         self.open_gate()
@@ -46,7 +44,7 @@ class Failover(Scenario):
         self.assertCountEqual(self.ledger.names("sent"), names(sent))
         wait_for_all(names(sent), lambda: self.ledger.names("end"), "jobs")
         # A failover can undo acknowledgements and repeat sends, so duplicates may still be on their way.
-        wait_for(lambda: not any(group["pending"] or group["lag"] for group in replica.groups()), "jobs remain")
+        wait_for(replica.is_idle, "jobs remain")
         for worker in workers:
             worker.close()
         self.assertEqual(self.ledger.events("abort"), [])
@@ -63,27 +61,3 @@ class Failover(Scenario):
             closing.do("close", options={"grace": "1s"})
             self.assertEqual([closing.finish(), exiting.finish()], [1, 1])
         self.assertEqual(self.ledger.events("closed"), [])
-
-    def start_replica(self, primary):
-        primary.call("CONFIG", "SET", "repl-diskless-sync-delay", 0)
-        replica = Broker(self.start_redis("--replicaof", primary.host, primary.port))
-        wait_for(lambda: replica.info("master_link_status") == "up", "the replica does not synchronise")
-        return replica
-
-    def start_sentinel(self, primary):
-        address, config = ("127.0.0.1", free_port()), self.folder / "sentinel.conf"
-        config.write_text(
-            f"bind {address[0]}\nport {address[1]}\n"
-            f"sentinel monitor broker {primary.host} {primary.port} 1\n"
-            "sentinel down-after-milliseconds broker 4000\n"
-            "sentinel failover-timeout broker 10000\n"
-        )
-        self.start("redis-server", config, "--sentinel")
-        wait_for(lambda: answers(address), "no Sentinel")
-        sentinel = Broker(address)
-        wait_for(
-            lambda: any(
-                pairs(it)["master-link-status"] == "ok" for it in sentinel.call("SENTINEL", "REPLICAS", "broker")
-            ),
-            "Sentinel does not find the replica",
-        )

@@ -2,24 +2,18 @@
 
 import json
 import os
-import shlex
 import time
-from pathlib import Path
 
-from actor import GROUP, NEVER, TOPIC
+from actor import TOPIC
 from ledger import key_of, names
 from scenario import Scenario
-
-HANDLER = Path(__file__).with_name("handler.sh")
 
 
 class Interop(Scenario):
     def test_a_rust_worker_shares_an_ordered_group_and_a_limit(self):
         sent = self.bodies(1, key="key-1")
         self.flota("send", TOPIC, json.dumps(sent[0]), "--key=key-1", "--partitions=4")
-        handler = shlex.join(map(str, (HANDLER, self.ledger.path, self.gate)))
-        flags = ("--order=key", "--concurrency=2", "--limit=api", "--limit-concurrency=3", f"--handler-timeout={NEVER}")
-        rust = self.start_flota("consume", TOPIC, "--group", GROUP, "--exec", handler, *flags)
+        rust = self.start_rust_worker("--order=key", "--concurrency=2", "--limit=api", "--limit-concurrency=3")
         worker = self.actor("worker").consume(order="key", concurrency=2, limit={"name": "api", "concurrency": 3})
         producer = self.actor("producer")
         sent += self.send_until(

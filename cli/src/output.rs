@@ -157,6 +157,11 @@ pub(crate) fn one_line(text: &str) -> String {
     })
 }
 
+/// The start of a handler's error, without the traceback that may follow it.
+pub(crate) fn first_line(reason: &str) -> &str {
+    reason.lines().find(|line| !line.trim().is_empty()).unwrap_or(reason)
+}
+
 /// Applies colours if the output stream supports them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Style {

@@ -126,7 +126,7 @@ async fn list(marked: &mut PartialAdmin, args: &DlqListArgs) -> Result<(), Failu
             Cell::number(letter.partition),
             Cell::number(letter.attempts),
             Cell::number(format!("{} ago", age(letter.dead_ms))),
-            Cell::text(&letter.reason),
+            Cell::text(output::first_line(&letter.reason)),
         ]);
         Ok(())
     };
@@ -158,12 +158,15 @@ fn print_whole(letter: &DeadLetter) -> Result<(), Failure> {
         ("broker", letter.broker.to_string()),
         ("partition", letter.partition.to_string()),
         ("group", letter.group.clone()),
-        ("reason", letter.reason.clone()),
+    ];
+    let names = std::iter::once("reason").chain(std::iter::repeat(""));
+    facts.extend(names.zip(letter.reason.split('\n').map(String::from)));
+    facts.extend([
         ("deliveries", letter.deliveries.to_string()),
         ("attempts", letter.attempts.to_string()),
         ("sent", format!("{} ago", age(letter.first_ms))),
         ("failed", format!("{} ago", age(letter.dead_ms))),
-    ];
+    ]);
     facts.extend(letter.key.iter().map(|key| ("key", words(key))));
     facts.extend(letter.headers.iter().map(|(name, value)| ("header", format!("{name}={}", words(value)))));
     facts.push(("body", output::count(letter.body.len() as u64, "byte")));

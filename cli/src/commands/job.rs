@@ -174,7 +174,7 @@ fn print(admin: &mut PartialAdmin, job: &JobIdArgs, found: &[JobStatus]) -> Resu
 
 fn row(status: &JobStatus) -> Vec<Cell> {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_string());
-    let text = status.result.as_deref().or(status.error.as_deref().map(str::as_bytes));
+    let text = status.result.as_deref().or(status.error.as_deref().map(|error| output::first_line(error).as_bytes()));
     vec![
         Cell::text(if status.group.is_empty() { "-" } else { &status.group }),
         Cell::text(status.state),

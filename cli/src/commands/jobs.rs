@@ -71,19 +71,19 @@ fn row(state: State, job: &ListedJob) -> Vec<Cell> {
         (_, Some(due_ms)) => format!("{} overdue", span(due_ms, now_ms)),
         _ => "-".into(),
     };
-    let text = |text: Option<&String>| {
-        let text = text.map_or("-", String::as_str);
+    let text = |text: Option<&str>| {
+        let text = text.unwrap_or("-");
         Cell::text(text.char_indices().nth(TEXT).map_or_else(|| text.into(), |(end, _)| format!("{}...", &text[..end])))
     };
     vec![
         text(Some(&job.id)),
         Cell::text(name(state)),
-        text(job.group.as_ref()),
+        text(job.group.as_deref()),
         Cell::number(job.attempt),
         Cell::number(span(job.stored_ms, now_ms)),
         Cell::text(when),
-        text(job.worker.as_ref()),
-        text(job.last_error.as_ref()),
+        text(job.worker.as_deref()),
+        text(job.last_error.as_deref().map(output::first_line)),
         Cell::text(preview(&job.body, job.body_size)),
     ]
 }

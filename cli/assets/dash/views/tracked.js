@@ -37,7 +37,7 @@ export function statusCard(topic, job, status) {
     { label: 'State', style: 'name', cell: (it) => badge(...STATES[it.state]) },
     { label: 'Attempt', style: 'num', cell: (it) => text(it.attempt === null ? null : number(it.attempt)) },
     { label: 'Progress', style: 'num', cell: (it) => text(progress(it)) },
-    { label: 'Result or error', style: 'text.full', cell: (it) => text(it.error ?? result(it)) },
+    { label: 'Result or error', style: 'text.full', cell: (it) => (it.error?.includes('\n') ? h('pre.reason', null, it.error) : text(it.error ?? result(it))) },
   ];
   if (status.allow_changes) columns.push({ label: 'Action', style: 'num.action', cell: (it) => cancelButton(topic, job.id, it) });
   const note = 'A job has no record while it waits unnamed, after its record has expired, and in a group that does not track.';

@@ -18,6 +18,7 @@ use super::poll::Reading;
 use super::refusal::{Refusal, Reply};
 use super::views::with_status;
 use super::{App, text};
+use crate::output::first_line;
 
 pub(super) const PAGE: usize = 50;
 const TOP_REASONS: usize = 5;
@@ -28,6 +29,8 @@ const MOST_SEARCH_WORDS: usize = 8;
 pub(super) const PREVIEW_BYTES: usize = 160;
 /// The bytes of the body of an opened dead letter.
 const BODY_BYTES: usize = 64 << 10;
+/// The bytes of the reason of an opened dead letter, which can include a traceback.
+const REASON_BYTES: usize = 16 << 10;
 /// The bytes of a key, a header value or the body of a scheduled message.
 pub(super) const VALUE_BYTES: usize = 1 << 10;
 
@@ -91,7 +94,7 @@ pub(super) async fn dead_letters(
         "page": page,
         "pages": pages,
         "groups": most_frequent(window.letters.iter().map(|it| &*it.letter.group), MOST_GROUPS),
-        "reasons": most_frequent(matches.iter().map(|letter| &*letter.reason), TOP_REASONS),
+        "reasons": most_frequent(matches.iter().map(|letter| first_line(&letter.reason)), TOP_REASONS),
         "letters": matches.iter().skip((page - 1) * PAGE).take(PAGE).map(|letter| row(letter)).collect::<Value>(),
     });
     if query.keys {
@@ -128,7 +131,7 @@ pub(super) async fn dead_letter(
     let letter = letter
         .ok_or_else(|| Refusal::not_found("this dead letter was replayed or dropped, or its broker is unavailable"))?;
     let mut view = row(letter);
-    view["reason"] = text::sentence(&letter.reason).into();
+    view["reason"] = text::shorten(&letter.reason, REASON_BYTES).into();
     view["body"] = text::payload(&letter.body, BODY_BYTES);
     add_metadata(&mut view, letter.key.as_ref(), &letter.headers);
     Ok(Json(view))
@@ -191,7 +194,7 @@ fn row(letter: &DeadLetter) -> Value {
         "entry": letter.entry.to_string(),
         "partition": letter.partition,
         "group": text::name(&letter.group),
-        "reason": text::shorten(&letter.reason, PREVIEW_BYTES),
+        "reason": text::shorten(first_line(&letter.reason), PREVIEW_BYTES),
         "attempts": letter.attempts,
         "first_ms": letter.first_ms,
         "dead_ms": letter.dead_ms,

@@ -59,6 +59,21 @@ fn dead_letters_of_all_brokers_are_searched_newest_first_in_windows() {
 }
 
 #[test]
+fn a_traceback_is_whole_in_an_opened_dead_letter_and_absent_from_the_list() {
+    require_redis!();
+    let redis = Redis::start();
+    send(&redis, "t", "a\n", &[]);
+    let reason = format!("KeyError: 7{}", "\n  File \"billing.py\", line 12, in bill".repeat(300));
+    redis.text(&["XADD", "stream:topic:t:dlq", "1-0", "payload", "a", "dead-group", "g", "dead-reason", &reason]);
+    let dash = Dash::start(&redis.address(), &[]);
+    dash.until("/api/overview", |view| view["counts"]["dead"] == 1);
+    let list = dash.get("/api/dead-letters?topic=t&q=billing.py").json();
+    assert_eq!([&list["letters"][0]["reason"], &list["reasons"][0]["text"]], ["KeyError: 7"; 2]);
+    let opened = dash.get(&format!("/api/dead-letter?topic=t&broker={}&entry=1-0", redis.address())).json();
+    assert_eq!(opened["reason"], reason);
+}
+
+#[test]
 fn responses_stay_small_with_many_topics_and_huge_messages() {
     require_redis!();
     let redis = Redis::start();

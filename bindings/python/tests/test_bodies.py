@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from decimal import Decimal
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import pydantic
 import pytest
@@ -40,6 +41,16 @@ class Line:
     dates: dict[UUID, datetime]
 
 
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr | None = None
+    user_id: int = pydantic.Field(0, serialization_alias="userId")
+
+
+@dataclass
+class Count:
+    number: pydantic.PositiveInt = 1
+
+
 ORDER = Order(1, [Line(Decimal("1.10"), {Colour.RED}, {UUID(int=1): NOON})], Customer(fullName="A"))
 
 
@@ -58,6 +69,8 @@ def receive(topic, count=1):
         (Order, None, [ORDER]),
         (Customer, None, [ORDER.customer]),
         (list[Customer], None, [[ORDER.customer]]),
+        (Customer | Login, None, [Login(), ORDER.customer]),
+        (str, None, [type("Markup", (str,), {})("a")]),
         (int | None, None, [1, None]),
     ],
 )
@@ -65,6 +78,12 @@ def test_a_value_arrives_as_it_was_sent(fleet, type, format, values):
     topic = fleet.topic("t", type, format=format)
     topic.send_all(values, key="k")
     assert receive(topic, len(values)) == values
+
+
+def test_plain_json_and_similar_containers_fit_a_type(fleet):
+    autumn = datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Madrid"))
+    for type, value in [(Order, {"id": 1}), (list[Decimal], ("1", 2)), (dict, {1: (2,)}), (datetime, autumn)]:
+        assert fleet.topic("t", type).send(value).id
 
 
 def test_records_are_stored_as_bare_json(fleet):
@@ -86,17 +105,20 @@ def test_a_field_that_a_later_deploy_adds_is_ignored(fleet):
         (None, pickle.dumps(1, 0), "not JSON"),
         (None, b"", "not JSON"),
         (None, b"[" * 1_000_000, "not JSON"),
-        (Order, b'{"id": "7"}', "$.id"),
-        (Customer, b"{}", "fullName Field required"),
+        (Order, b'{"id": "seven"}', "$.id"),
+        (list[int], b'["7"]', "$[0]"),
+        (Customer, b"{}", "Field required - at `$.fullName`"),
+        (Count, b'{"number": -1}', "greater than 0"),
+        (Login, b'{"password": ["hunter2"]}', "$.password"),
     ],
-    ids=range(6),
+    ids=range(9),
 )
 def test_an_undecodable_body_is_a_dead_letter_without_a_call(fleet, type, body, reason):
     calls, group = [], fleet.topic("t", type).group("g", track="1h")
     with flota.Worker(group.handler(calls.append)):
         status = group.wait(fleet.topic("t", bytes).send(body).id)
     assert (status.state, status.attempt, calls) == ("dead", 1, [])
-    assert reason in status.error
+    assert reason in status.error and "hunter2" not in status.error
 
 
 def test_a_type_that_no_body_can_have_stops_the_worker_before_any_job(fleet):
@@ -104,7 +126,10 @@ def test_a_type_that_no_body_can_have_stops_the_worker_before_any_job(fleet):
     class Unresolved:
         part: "Missing"  # noqa: F821
 
-    for type in (Unresolved, queue.Queue, list[queue.Queue]):
+    class UnresolvedModel(pydantic.BaseModel):
+        part: "Missing"  # noqa: F821
+
+    for type in (Unresolved, UnresolvedModel, queue.Queue, list[queue.Queue]):
         with pytest.raises(flota.InvalidInput, match="as the type of a body"):
             flota.Worker(fleet.topic("t", type).group("g").handler(print)).run()
 
@@ -113,8 +138,23 @@ def test_a_body_that_would_not_arrive_whole_is_refused(fleet):
     cycle = []
     cycle.append(cycle)
     untyped = [(None, value) for value in (b"x", {1}, [NOON], float("nan"), object(), cycle, Order)]
-    typed = [(Order, Order("7")), (Order, {}), (Customer, Order(1)), (bytes, "x"), (bytes, 3), (float, float("inf"))]
-    for type, value in untyped + typed:
+    typed = [
+        (Order, Order("seven")),
+        (int, "7"),
+        (Order, {}),
+        (Customer, Order(1)),
+        (bytes, "x"),
+        (bytes, 3),
+        (float, float("inf")),
+    ]
+    changed = [
+        (Login, Login(password="x")),
+        (Login, Login(user_id=7)),
+        (str, b"x"),
+        (dict, {"a": NOON}),
+        (Count, Order(1)),
+    ]
+    for type, value in untyped + typed + changed:
         with pytest.raises(flota.InvalidInput):
             fleet.topic("t", type).send(value, key="k")
     fleet.topic("t").send("first", key="k")

@@ -1,9 +1,7 @@
 """Converts between values and bodies. A body never chooses the class that it becomes."""
 
 import codecs
-import dataclasses
 import json
-import typing
 from collections.abc import Callable
 from functools import cached_property
 from typing import Any
@@ -11,7 +9,8 @@ from typing import Any
 import msgspec
 
 from ._arguments import describe, expect_text
-from ._errors import invalid
+from ._errors import InvalidInput, invalid
+from ._schema import Schema, dump_any, dump_plain, explain_mismatch, find_change
 from ._verdicts import Reject
 
 
@@ -19,14 +18,14 @@ class Codec:
     def __init__(self, annotation: Any, format: str | None) -> None:
         self.format = format if format is not None else "bytes" if annotation is bytes else "json"
         self._type = None if annotation in (Any, object) else annotation
-        if not (self._type is None or callable(self._type) or typing.get_origin(self._type)):
+        if isinstance(annotation, (str, int, dict, list)):
             raise invalid(f"the type must be a class, not {describe(annotation)}; pass options as keyword arguments")
         if self.format in ("text", "bytes") and self._type not in (None, str if self.format == "text" else bytes):
             raise invalid(f"the format {self.format!r} cannot be combined with the type {annotation!r}")
 
     def check(self) -> None:
         """Fails for a type that no body could have, which would make every job a dead letter."""
-        _ = self._parse
+        _ = self._schema
 
     def encode(self, data: object) -> bytes:
         if self.format == "text":
@@ -35,28 +34,33 @@ class Codec:
             if isinstance(data, (bytes, bytearray, memoryview)):
                 return bytes(data)
             raise invalid(f"a body with the format 'bytes' must be bytes, not {describe(data)}")
-        if self._type is None:
-            return _dump(_untyped, data)
-        body, parse = _dump(_typed, data), self._parse
+        if self._schema is None:
+            return _dump(dump_plain, data)
+        body = _dump(self._schema.dump, data)
         try:
-            parse(body)
+            received = self._schema.parse(body)
         except Exception as error:
-            raise invalid(f"the body is not a valid {getattr(self._type, '__name__', self._type)}: {error}") from error
+            raise invalid(f"the body does not fit {self._type!r}: {explain_mismatch(error)}") from None
+        if path := find_change(data, received):
+            raise invalid(f"`{path}` would arrive changed; check its type, aliases and validators in {self._type!r}")
         return body
 
     def encode_returned(self, data: object) -> bytes:
         """Like `encode`, for what a function returns, which may be nothing."""
-        return b"" if data is None and self.format != "json" else self.encode(data)
+        try:
+            return b"" if data is None and self.format != "json" else self.encode(data)
+        except InvalidInput as error:
+            raise invalid(f"cannot send what the handler has returned: {error}") from None
 
     def decode(self, body: bytes) -> Any:
         """Raises `Reject` if the body is not what the type and the format expect."""
         if self.format != "json":
             return body if self.format == "bytes" else _text(body)
-        body, parse = body.removeprefix(codecs.BOM_UTF8), self._parse
+        body, parse = body.removeprefix(codecs.BOM_UTF8), self._schema.parse if self._schema else msgspec.json.decode
         try:
             return parse(body)
         except (ValueError, RecursionError, msgspec.DecodeError) as error:
-            reason = " ".join(str(error).split())
+            reason = explain_mismatch(error)
         # This tells a wrong shape from wrong syntax, and accepts the lone surrogates that JavaScript can send.
         value = _load(_text(body))
         if self._type is not None:
@@ -64,22 +68,16 @@ class Codec:
         return value
 
     @cached_property
-    def _parse(self) -> Callable[[bytes], Any]:
+    def _schema(self) -> Schema | None:
         """Built on first use, when the type's forward references can be resolved."""
-        if self._type is None:
-            return msgspec.json.decode
         try:
-            if _is_model(self._type):
-                self._type.model_rebuild()
-                return typing.cast(Callable[[bytes], Any], self._type.model_validate_json)
-            _check_classes(msgspec.inspect.type_info(self._type), set())
-            return msgspec.json.Decoder(self._type, dec_hook=_load_model).decode
-        except (TypeError, NameError) as error:
+            return None if self._type is None else Schema(self._type)
+        except Exception as error:
             raise invalid(f"cannot use {self._type!r} as the type of a body: {error}") from None
 
 
 def encode_result(result: object) -> bytes:
-    return b"" if result is None else result if isinstance(result, bytes) else _dump(_typed, result)
+    return b"" if result is None else result if isinstance(result, bytes) else _dump(dump_any, result)
 
 
 def decode_result(result: bytes) -> Any:
@@ -90,48 +88,6 @@ def decode_result(result: bytes) -> Any:
         return value and _load(value)
     except Reject:
         return value
-
-
-def _check_classes(node: object, seen: set[int]) -> None:
-    if isinstance(node, msgspec.inspect.CustomType) and node.cls is not object and not _is_model(node.cls):
-        raise TypeError(f"{node.cls!r} is not a JSON type, a dataclass or a Pydantic 2 model")
-    if isinstance(node, (tuple, msgspec.Struct)) and id(node) not in seen:
-        seen.add(id(node))
-        for part in node if isinstance(node, tuple) else msgspec.structs.astuple(node):
-            _check_classes(part, seen)
-
-
-def _is_model(annotation: object) -> bool:
-    return isinstance(annotation, type) and hasattr(annotation, "model_validate_json")
-
-
-def _load_model(annotation: Any, value: object) -> object:
-    return annotation.model_validate_json(json.dumps(value)) if _is_model(annotation) else value
-
-
-def _dump_model(value: Any) -> object:
-    if not _is_model(type(value)):
-        raise TypeError(f"{describe(value)} is not supported")
-    return value.model_dump(mode="json", by_alias=True, round_trip=True)
-
-
-def _simplify(value: object) -> object:
-    return msgspec.to_builtins(value, str_keys=True, enc_hook=_dump_model)
-
-
-def _simplify_record(value: object) -> object:
-    """Without a type, a date, a set or bytes would arrive as something else."""
-    if dataclasses.is_dataclass(value) or _is_model(type(value)):
-        return _simplify(value)
-    raise TypeError(f"it contains {describe(value)}; convert that, or declare a type such as a dataclass or bytes")
-
-
-# The encoder of msgspec would turn NaN into null.
-_untyped = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_simplify_record).encode
-
-
-def _typed(data: object) -> str:
-    return _untyped(_simplify(data))
 
 
 def _dump(encode: Callable[[object], str], data: object) -> bytes:

@@ -16,6 +16,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use crate::diagnostics::watch_handlers;
 use crate::events::Kind;
 use crate::handlers::Outcome;
+use crate::options::connection::Connection;
 use crate::sends::Outgoing;
 use crate::shared::Shared;
 use crate::{Dialect, Failure, Token, closing, lock};
@@ -63,7 +64,7 @@ impl Bridge {
         env: HashMap<String, String>,
         wake: impl Fn() + Send + 'static,
     ) -> Result<Self, Failure> {
-        let (shared, runtime) = Shared::new(dialect, options, env)?;
+        let (shared, runtime) = Shared::new(dialect, &Connection::read(dialect, options, env)?)?;
         let (commands, received) = unbounded_channel();
         let main = runtime.spawn(serve(Arc::clone(&shared), received, wake));
         let handle = std::thread::Builder::new().name("flota".into()).spawn(move || {
@@ -77,8 +78,8 @@ impl Bridge {
     }
 
     /// Returns a bridge that has no thread and opens no connection. It checks names and options for a host that connects later.
-    pub fn closed(dialect: Dialect) -> Result<Self, Failure> {
-        let (shared, _) = Shared::new(dialect, r#"{"brokers": "127.0.0.1:1"}"#, HashMap::new())?;
+    pub fn closed(dialect: Dialect, options: &str) -> Result<Self, Failure> {
+        let (shared, _) = Shared::new(dialect, &Connection::offline(dialect, options)?)?;
         Ok(Self { shared, thread: Arc::default(), announcer: None })
     }
 

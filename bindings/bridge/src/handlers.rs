@@ -162,7 +162,10 @@ impl<'a> Offer<'a> {
 impl Drop for Offer<'_> {
     fn drop(&mut self) {
         let call = lock(&self.shared.handlers.0).remove(&self.token);
-        if call.is_some_and(|call| call.has_begun && call.outcome.is_some()) {
+        let Some(call) = call.filter(|call| call.has_begun && call.outcome.is_some()) else { return };
+        if self.shared.runners.is_running_scheduler(call.runner) {
+            self.signal("handler_timeout", "the handler has timed out");
+        } else {
             self.signal("stopped", "the worker has stopped, and the grace period is over");
         }
     }

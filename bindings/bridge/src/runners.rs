@@ -197,6 +197,10 @@ impl Runners {
         })
     }
 
+    pub(crate) fn is_running_scheduler(&self, runner: Token) -> bool {
+        self.0.borrow().get(&runner).is_some_and(|it| it.role == Role::Scheduler && it.state == State::Running)
+    }
+
     fn was_told_to_stop(&self, runner: Token) -> bool {
         self.0.borrow().get(&runner).is_some_and(|runner| runner.state != State::Running)
     }

@@ -45,12 +45,7 @@ impl Deref for Shared {
 
 impl Shared {
     /// Creates a client, which does nothing until the runtime runs.
-    pub(crate) fn new(
-        dialect: Dialect,
-        options: &str,
-        env: HashMap<String, String>,
-    ) -> Result<(Arc<Self>, Runtime), Failure> {
-        let connection = Connection::read(dialect, options, env)?;
+    pub(crate) fn new(dialect: Dialect, connection: &Connection) -> Result<(Arc<Self>, Runtime), Failure> {
         let (options, warnings) = capture_warnings(|| connection.options());
         let options = options.map_err(|error| connection.explain(&error))?;
         let backlog = Backlog::new(&options.config().limits, connection.pending_bytes());

@@ -57,6 +57,7 @@ WRONG = [
     ("flota.Worker()", "at least one"),
     ("flota.Worker(print)", "print is not a handler"),
     ("flota.Worker(topic.group('g').handler(lambda: 1))", "must take one argument"),
+    ("flota.Worker(*map(topic.group('g').handler, (print, repr)))", "two handlers"),
     ("Brokers(0)", "from 1 to 64"),
 ]
 

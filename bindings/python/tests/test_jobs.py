@@ -41,6 +41,10 @@ def test_what_a_handler_returns_or_raises_decides_the_state_of_its_job(fleet, ki
                 raise asyncio.CancelledError
             case "unawaited":
                 return asyncio.sleep(0)
+            case "query":
+                return type("Query", (), {"__await__": print})()
+            case "close":
+                fleet.close()
             case "snooze" if not snoozed:
                 snoozed.append(job)
                 return job.snooze(timedelta(milliseconds=10))
@@ -54,6 +58,8 @@ def test_what_a_handler_returns_or_raises_decides_the_state_of_its_job(fleet, ki
         "surrogate": ("dead", 2, "ValueError: \\udc80\n"),
         "cancelled": ("dead", 2, "asyncio.exceptions.CancelledError\n"),
         "unawaited": ("dead", 2, "TypeError: the handler returned a coroutine"),
+        "query": ("dead", 2, "TypeError: the handler returned a Query"),
+        "close": ("dead", 2, "flota.InvalidInput: a handler cannot close"),
         "snooze": ("done", 1, [1]),
         "object": ("done", 1, None),
         "large": ("done", 1, None),
@@ -299,3 +305,10 @@ def test_groups_share_the_slots_of_a_pool(fleet):
             fleet.topic(name).send_all(range(20))
         until(lambda: len(done) >= 40)
     assert all(done)
+
+
+def test_waiting_for_a_group_without_track_names_the_option(fleet, logged):
+    group = fleet.topic("t").group("g")
+    with flota.Worker(group.handler(print)):
+        assert group.wait(fleet.topic("t").send(1).id, 0.1).state == "unknown"
+    assert logged("job_not_tracked")

@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 import threading
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -28,6 +29,11 @@ def test_repeated_and_concurrent_loops_share_a_client_and_free_their_sockets(fle
     before = descriptors()
     with ThreadPoolExecutor(4) as threads:
         assert len(set(threads.map(lambda number: asyncio.run(topic.asend(number)), range(200)))) == 200
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", ResourceWarning)
+        for number in range(10):
+            asyncio.new_event_loop().run_until_complete(topic.asend(number))
+        gc.collect()
     until(lambda: descriptors() <= before + 4)
 
 
@@ -73,8 +79,9 @@ def test_cancelling_arun_lets_handlers_finish(fleet):
     async def main():
         @fleet.topic("t").group("g").handler
         async def handle(job):
-            running.cancel()
-            await asyncio.sleep(0.2)
+            for _ in range(3):
+                running.cancel()
+                await asyncio.sleep(0.1)
             finished.append(job.data)
 
         await fleet.topic("t").asend(1)
@@ -98,6 +105,35 @@ def test_a_send_outlives_its_loop_and_its_failure_is_logged(fleet, flota_brokers
     jobs = []
     with flota.Worker(fleet.topic("kept").group("g").handler(jobs.append)):
         assert until(lambda: jobs)[0].id == flota.unique_id("u")
+    flota_brokers.kill()
+    asyncio.run(forget(fleet.topic("lost", wait="5m")))
+    with pytest.raises((flota.NotSent, flota.Ambiguous)):
+        fleet.close(grace=0)
+
+
+def test_a_worker_whose_loop_has_closed_fails_the_health_and_hands_over_its_jobs(fleet, logged):
+    group = fleet.topic("t").group("g", track="1h", claim_period=0.1)
+    asyncio.run(flota.Worker(group.handler(asyncio.sleep)).__aenter__())
+    id = fleet.topic("t").send(1).id
+    until(lambda: logged("worker_failed"))
+    assert not fleet.health().is_live
+    with flota.Worker(group.handler(lambda job: job.attempt)):
+        assert group.wait(id).result == 1
+
+
+def test_a_signal_stops_every_worker_of_a_loop(flota_brokers, tmp_path):
+    source = """
+        import asyncio, signal, flota
+        async def main():
+            workers = [flota.Worker(flota.connect().topic("t").group(name).handler(print)) for name in "ab"]
+            running = asyncio.gather(*(worker.arun() for worker in workers))
+            await asyncio.sleep(0)
+            signal.raise_signal(signal.SIGTERM)
+            await running
+        asyncio.run(main())
+    """
+    with python(write(tmp_path / "main.py", source), brokers=flota_brokers.addresses[0]) as program:
+        assert program.finish() == ""
 
 
 def test_a_cancelled_read_loses_no_broadcast(fleet):

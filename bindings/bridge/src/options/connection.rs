@@ -41,17 +41,6 @@ pub(crate) struct Connection {
     slow_when_failing: Option<bool>,
 }
 
-impl Dialect {
-    /// Checks the options of a client that connects later. Files and environment variables may not exist yet.
-    pub fn check_connection(self, options: &str) -> Result<(), Failure> {
-        let mut connection = Connection::read(self, options, HashMap::new())?;
-        connection
-            .given
-            .retain(|variable, _| ["FLOTA_BROKERS", "FLOTA_BOOTSTRAP", "FLOTA_NAMESPACE"].contains(variable));
-        connection.options().and_then(|options| options.config().validate()).map_err(|error| connection.explain(&error))
-    }
-}
-
 type Given = HashMap<&'static str, (String, String)>;
 
 impl Connection {
@@ -75,6 +64,17 @@ impl Connection {
                 slow_when_failing: fields.flag("slow_when_failing")?,
             })
         })
+    }
+
+    /// Checks the addresses, and keeps only the options that need no file, no variable and no socket.
+    pub(crate) fn offline(dialect: Dialect, json: &str) -> Result<Self, Failure> {
+        let mut this = Self::read(dialect, json, HashMap::new())?;
+        this.given.retain(|variable, _| ["FLOTA_BROKERS", "FLOTA_BOOTSTRAP", "FLOTA_NAMESPACE"].contains(variable));
+        this.options().map(drop).map_err(|error| this.explain(&error))?;
+        this.given.retain(|variable, _| !SOURCES.contains(variable));
+        // Without a broker, a client would bind the port of announcements.
+        this.env.insert("FLOTA_BROKERS".into(), "127.0.0.1:1".into());
+        Ok(this)
     }
 
     pub(crate) fn options(&self) -> Result<Options, ConfigError> {

@@ -42,11 +42,6 @@ mod _native {
     const VERSION: &str = env!("CARGO_PKG_VERSION");
 
     #[pyfunction]
-    fn check_connection(options: &str) -> PyResult<()> {
-        guard(|| Dialect::Python.check_connection(options))
-    }
-
-    #[pyfunction]
     fn delay(options: &str) -> PyResult<Option<f64>> {
         guard(|| Ok(Dialect::Python.delay(options)?.map(|delay| delay.as_secs_f64())))
     }

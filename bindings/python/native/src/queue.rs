@@ -27,8 +27,8 @@ impl Queue {
     }
 
     #[staticmethod]
-    fn closed() -> PyResult<Self> {
-        guard(|| Ok(Self { bridge: Owned::new(Bridge::closed(Dialect::Python)?), wakeup: None }))
+    fn closed(options: &str) -> PyResult<Self> {
+        guard(|| Ok(Self { bridge: Owned::new(Bridge::closed(Dialect::Python, options)?), wakeup: None }))
     }
 
     fn another(&self) -> PyResult<Self> {

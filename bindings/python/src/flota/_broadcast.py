@@ -22,7 +22,6 @@ from ._log import log
 from ._messages import Published, Stored, to_headers
 from ._promise import Promise
 from ._sender import Sender
-from ._verdicts import Reject
 from .options import Duration, MessageOptions
 
 if TYPE_CHECKING:
@@ -171,7 +170,7 @@ class Listener(Generic[T]):
                 return Published(
                     self._codec.decode(body), headers=to_headers(headers), id=id, key=key, channel=self._channel
                 )
-            except Reject as error:
+            except Exception as error:
                 self._undecodable += 1
                 log(logging.WARNING, "body_unreadable", f"skipped a message of the channel {self._channel}: {error}")
         return None

@@ -5,7 +5,9 @@ import asyncio
 import contextlib
 import os
 import threading
+import weakref
 from collections.abc import Callable
+from contextvars import ContextVar
 
 from ._events import CLOSED, Dispatcher, Event, LoopDispatcher, Start, decode_batch, wait_for_events
 from ._exit import close_at_exit
@@ -16,6 +18,9 @@ from ._promise import SIGNAL_CHECK_SECONDS, Promise
 DIRECT_QUEUES = 16
 SWEEP_SECONDS = 1.0
 
+handling: "ContextVar[Client]" = ContextVar("handling")
+"""In a handler, the client that has called it."""
+
 
 class Client:
     """Its background thread receives diagnostics and the jobs of `def` handlers. Its methods raise `Refused`."""
@@ -23,9 +28,10 @@ class Client:
     def __init__(self, options: str, env: dict[str, str]) -> None:
         self.pid = os.getpid()
         self.is_exiting = False
+        self.failed_workers: dict[object, str] = {}
         self.background = Dispatcher(Queue(options, env))
         self._thread: int | None = None
-        self._loops: dict[asyncio.AbstractEventLoop, LoopDispatcher] = {}
+        self._loops: dict[weakref.ref[asyncio.AbstractEventLoop], LoopDispatcher] = {}
         self._direct: list[Queue | None] = [None] * DIRECT_QUEUES
         self._is_closing = False
         self._close_result = CLOSED
@@ -79,10 +85,10 @@ class Client:
             raise
 
     def dispatcher_of(self, loop: asyncio.AbstractEventLoop) -> LoopDispatcher:
-        dispatcher = self._loops.get(loop)
+        dispatcher = self._loops.get(weakref.ref(loop))
         if dispatcher is None:
             self._sweep()
-            dispatcher = self._loops[loop] = LoopDispatcher(self.background.queue.another(), loop)
+            dispatcher = self._loops[weakref.ref(loop)] = LoopDispatcher(self.background.queue.another(), loop)
         return dispatcher
 
     def close(self, options: str) -> Promise[Event]:
@@ -130,12 +136,12 @@ class Client:
 
     def _sweep(self) -> None:
         """Takes the results of sends that have outlived their loop, and then frees its queue."""
-        for loop, dispatcher in self._loops.copy().items():
-            if loop.is_closed() and not self.is_exiting:
+        for reference, dispatcher in self._loops.copy().items():
+            if ((loop := reference()) is None or loop.is_closed()) and not self.is_exiting:
                 dispatcher.queue.flush()
                 dispatcher.receive()
                 if dispatcher.is_idle:
-                    self._loops.pop(loop, None)
+                    self._loops.pop(reference, None)
 
 
 def _request_directly(queue: Queue, start: Start) -> Event:

@@ -9,10 +9,10 @@ import weakref
 from collections.abc import Callable
 from typing import NoReturn
 
-from ._client import Client
-from ._errors import checked, failure_of
+from ._client import Client, handling
+from ._errors import FlotaError, checked, failure_of, invalid
 from ._events import REJECTED, RESOLVED, Event
-from ._native import Handle, Queue, Refused, check_connection
+from ._native import Handle, Queue, Refused
 from ._promise import Promise
 
 Start = Callable[[Client, Queue], int]
@@ -29,11 +29,12 @@ class Connection:
 
     def __init__(self, options: str) -> None:
         with checked():
-            check_connection(options)
+            Queue.closed(options)
         self._options = options
         # By process id, which is checked on each use because servers such as uWSGI fork without Python's hooks.
         self._clients: dict[int, Client] = {}
         self._closed_in: int | None = None
+        self._loss: FlotaError | None = None
         _connections[id(self)] = self
         weakref.finalize(self, _abandon, self._clients).atexit = False
 
@@ -76,6 +77,7 @@ class Connection:
             return rejection(refused)
 
     def close(self, options: str) -> Promise[Event]:
+        self._refuse_in_handler()
         self._closed_in = os.getpid()
         if (client := self._clients.get(self._closed_in)) and not client.is_exiting:
             return client.close(options)
@@ -83,10 +85,29 @@ class Connection:
         unused.set((RESOLVED, 0, 0, b""))
         return unused
 
-    def reopen(self) -> None:
+    def note_loss(self, error: FlotaError) -> None:
+        """Keeps the error of a send that nobody awaits, if a close was waiting for it."""
         if self._closed_in == os.getpid():
-            self._closed_in = None
+            self._loss = self._loss or error
+
+    def raise_loss(self) -> None:
+        loss, self._loss = self._loss, None
+        if loss:
+            raise loss
+
+    def failed_workers(self) -> list[str]:
+        client = self._clients.get(os.getpid())
+        return list(client.failed_workers.values()) if client else []
+
+    def reopen(self) -> None:
+        self._refuse_in_handler()
+        if self._closed_in == os.getpid():
+            self._closed_in = self._loss = None
             self._clients.clear()
+
+    def _refuse_in_handler(self) -> None:
+        if handling.get(False) is self._clients.get(os.getpid()):
+            raise invalid("a handler cannot close its own fleet, or use it in `with`; to stop, call worker.stop()")
 
     def _settings(self) -> tuple[str, dict[str, str]]:
         env = {_lossy(name): _lossy(value) for name, value in os.environb.copy().items()}
@@ -135,7 +156,7 @@ def rejection(refused: Refused) -> Event:
 
 @functools.lru_cache(maxsize=1)
 def _checker(pid: int) -> Queue:
-    return Queue.closed()
+    return Queue.closed("")
 
 
 def _abandon(clients: dict[int, Client]) -> None:

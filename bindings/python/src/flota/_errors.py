@@ -64,7 +64,7 @@ def to_error(failure: Failure, *, is_send: bool = False) -> FlotaError:
     if code in ("invalid_name", "invalid_input", "too_large"):
         return InvalidInput(code, message)
     if not is_send:
-        return FlotaError(code, message)
+        return FlotaError(code, message.removeprefix("not sent: "))
     if code == "failed":
         return CallFailed(code, message)
     return Ambiguous(code, message) if may_have_taken_effect else NotSent(code, message)

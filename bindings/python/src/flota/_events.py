@@ -7,6 +7,7 @@ import logging
 import select
 import threading
 import time
+import weakref
 from collections.abc import Callable
 from typing import Any
 
@@ -125,7 +126,8 @@ class LoopDispatcher(Dispatcher):
 
     def __init__(self, queue: Queue, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(queue)
-        self._loop = loop
+        # A loop that is dropped without being closed must still be freed.
+        self._loop = weakref.proxy(loop)
         self._flush_by: float | None = None
         # The reader must not keep the context of the request that happens to be first.
         contextvars.Context().run(loop.add_reader, queue.fileno(), self._on_readable)

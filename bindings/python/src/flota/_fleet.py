@@ -139,23 +139,23 @@ class Fleet:
 
     def health(self) -> Health:
         """Reports whether this process can send and consume, without a command to a broker."""
-        return _health(self._connection.request(lambda _, queue: queue.health()))
+        return _health(self._connection.request(lambda _, queue: queue.health()), self._connection)
 
     async def ahealth(self) -> Health:
         """The async form of `health`."""
-        return _health(await self._connection.arequest(lambda _, queue: queue.health()))
+        return _health(await self._connection.arequest(lambda _, queue: queue.health()), self._connection)
 
     def close(self, grace: Duration | None = None) -> CloseReport:
         """Stops the workers and listeners of this process, and finishes its sends.
 
         Handlers and sends have the `grace` period, by default 10 s or the longest of a group. Raises `Ambiguous` if a
-        failed primary may have lost messages that it had confirmed.
+        failed primary may have lost messages that it had confirmed, and the error of a send that nobody awaits.
         """
-        return CloseReport(value_of(self._close(grace).wait(), is_send=True))
+        return self._report(self._close(grace).wait())
 
     async def aclose(self, grace: Duration | None = None) -> CloseReport:
         """The async form of `close`."""
-        return CloseReport(value_of(await self._close(grace).await_(), is_send=True))
+        return self._report(await self._close(grace).await_())
 
     def __enter__(self) -> Fleet:
         self._connection.reopen()
@@ -173,6 +173,10 @@ class Fleet:
     def _close(self, grace: Duration | None) -> Promise[Event]:
         return self._connection.close(encode_options({"grace": to_seconds(grace, "grace")}))
 
+    def _report(self, closed: Event) -> CloseReport:
+        self._connection.raise_loss()
+        return CloseReport(value_of(closed, is_send=True))
+
     def _open(
         self, create: Callable[[Queue, str, str], Handle], name: str, type: object, options: Mapping[str, Any]
     ) -> tuple[str, LazyHandle, Codec]:
@@ -184,9 +188,11 @@ class Fleet:
         )
 
 
-def _health(event: Event) -> Health:
+def _health(event: Event, connection: Connection) -> Health:
     if event[0] == REJECTED and event[2][0] == "closed":
         return Health("failed", False, False, [Diagnostic("warn", "client_stopped", "the client is closed")])
     status, is_live, is_ready, reasons = value_of(event)
     reasons = [Diagnostic(**reason | {"message": without_traceback(reason["message"])}) for reason in reasons]
+    if failed := [Diagnostic("error", "worker_failed", message) for message in connection.failed_workers()]:
+        return Health("failed", False, False, failed + reasons)
     return Health(status, is_live, is_ready, reasons)

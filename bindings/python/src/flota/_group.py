@@ -60,6 +60,7 @@ class Group(Generic[T]):
         if pool is not None and not isinstance(pool, Pool):
             raise invalid("the option pool must be the result of fleet.pool()")
         self._is_tracked = options.get("track") is not None
+        self._has_handler = False
 
         def create(queue: Queue, concurrency: int | None) -> Handle:
             encoded = encode_options({**options, "concurrency": concurrency})
@@ -82,6 +83,7 @@ class Group(Generic[T]):
 
         Returning acknowledges the job, `Reject` dead-letters it, and other exceptions retry it.
         """
+        self._has_handler = True
         return self._source.decorate(function)
 
     def status(self, id: str | UUID) -> JobStatus:
@@ -94,11 +96,17 @@ class Group(Generic[T]):
 
     def wait(self, id: str | UUID, timeout: Duration | None = None) -> JobStatus:
         """Returns the status once it is final, or the last one after the `timeout`, 1 minute by default."""
-        return _status(self._connection.request(self._look_up(id, encode_options({"timeout": timeout}))))
+        return self._waited(self._connection.request(self._look_up(id, encode_options({"timeout": timeout}))))
 
     async def await_(self, id: str | UUID, timeout: Duration | None = None) -> JobStatus:
         """The async form of `wait`."""
-        return _status(await self._connection.arequest(self._look_up(id, encode_options({"timeout": timeout}))))
+        return self._waited(await self._connection.arequest(self._look_up(id, encode_options({"timeout": timeout}))))
+
+    def _waited(self, event: Event) -> JobStatus:
+        status = _status(event)
+        if status.state == "unknown" and self._has_handler and not self._is_tracked:
+            log(logging.WARNING, "job_not_tracked", f"{self._source.title} needs the option track for `wait`")
+        return status
 
     def _look_up(self, id: object, wait_options: str | None) -> Start:
         text = expect_id(id)

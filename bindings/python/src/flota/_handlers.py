@@ -8,7 +8,7 @@ import functools
 import inspect
 import logging
 import types
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, TypeVar, cast
 
@@ -24,7 +24,7 @@ from ._verdicts import Reject, explain, is_deliberate, verdict_of
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-UNFINISHED = (types.CoroutineType, types.GeneratorType, types.AsyncGeneratorType)
+UNFINISHED = (Awaitable, types.GeneratorType, types.AsyncGeneratorType)
 STOPS = (Aborted, asyncio.CancelledError)
 
 
@@ -131,10 +131,11 @@ class Call:
             with contextlib.suppress(RuntimeError):  # The loop has closed.
                 self.task.cancel()
         if code != "cancelled":
-            self._log(logging.WARNING, "handler_aborted", f"is asked to stop: {message}")
+            option = " (option handler_timeout)" if code == "handler_timeout" and self._source.has_jobs else ""
+            self._log(logging.WARNING, "handler_aborted", f"is asked to stop: {message}{option}")
 
     def _succeed(self, returned: object) -> None:
-        if isinstance(returned, UNFINISHED):
+        if returned is not None and isinstance(returned, UNFINISHED) and not asyncio.isfuture(returned):
             if isinstance(returned, types.CoroutineType):
                 returned.close()
             raise TypeError(
@@ -153,7 +154,7 @@ class Call:
         has_obeyed = self.aborted and self.aborted.code != "handler_timeout" and isinstance(error, STOPS)
         if is_deliberate(error):
             self._log(logging.WARNING, "handler_failed", f"raised {type(error).__name__}: {summary}")
-        elif not has_obeyed:
+        elif not has_obeyed and not isinstance(error, SecondSignal):
             self._log(logging.ERROR, "handler_failed", f"failed: {summary}", error)
         # The caller of a service has no use for file names.
         reason = f"{summary}\n{details}" if details and self._source.has_jobs else summary

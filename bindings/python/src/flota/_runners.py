@@ -7,8 +7,8 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from ._client import Client
-from ._errors import checked, to_error
+from ._client import Client, handling
+from ._errors import FlotaError, checked
 from ._events import CLOSED, HANDLE, REJECTED, Event
 from ._handlers import Call, Source, is_async
 from ._log import log
@@ -27,7 +27,7 @@ class Runners:
 
     def __init__(self, handlers: Sequence[Handler]) -> None:
         self.stopped: Promise[None] = Promise()
-        self.error: BaseException | None = None
+        self._error: BaseException | None = None
         self._handlers = handlers
         self._tokens: dict[Client, list[int]] = {}
         self._ended: list[Event] = []
@@ -47,9 +47,9 @@ class Runners:
                 for source, function in self._handlers:
                     self._start(source, function)
         except BaseException as error:
-            self.error = error
+            self._error = error
         self._may_stop.release()
-        if self.is_stopping or self.error:
+        if self.is_stopping or self._error:
             self.stop()
 
     def stop(self) -> None:
@@ -62,9 +62,24 @@ class Runners:
             if not self._tokens:
                 self.stopped.set(None)
 
+    def fail(self, error: FlotaError) -> None:
+        """Stops, and fails the clients' health until `check` has told the application."""
+        if self._error is None:
+            self._error, message = error, f"a worker has stopped, because {error}"
+            for client in list(self._tokens):
+                client.failed_workers[self] = message
+            log(logging.ERROR, "worker_failed", message)
+        self.stop()
+
+    def check(self) -> None:
+        if self._error:
+            for client in self._tokens:
+                client.failed_workers.pop(self, None)
+            raise self._error
+
     def give_up(self, error: BaseException) -> None:
         """Ends the wait for running handlers."""
-        self.error = error
+        self._error = error
         self.stopped.set(None)
 
     def _start(self, source: Source, function: Callable[[Any], Any]) -> None:
@@ -75,7 +90,9 @@ class Runners:
             dispatcher = client.dispatcher_of(loop)
         else:
             concurrency = concurrency or DEFAULT_THREADS
-            threads = Threads(function, concurrency, dispatcher.queue.flush)
+            context = contextvars.Context()
+            threads = Threads(function, context, concurrency, dispatcher.queue.flush)
+        context.run(handling.set, client)
 
         def on_event(event: Event) -> None:
             if event[0] != HANDLE:
@@ -85,7 +102,7 @@ class Runners:
             elif threads:
                 threads.submit(Call(dispatcher, source, event))
             elif loop.is_closed():
-                self.stop()
+                self.fail(FlotaError("closed", "its event loop has closed"))
                 dispatcher.queue.begin(event[1])  # Releases the message.
             else:
                 call = Call(dispatcher, source, event)
@@ -98,11 +115,9 @@ class Runners:
 
     def _on_end(self, source: Source, event: Event) -> None:
         if event[0] == REJECTED:
-            error = to_error(event[2])
-            self.error = self.error or error
-            log(logging.ERROR, error.code, f"the worker stops, because {source.title} has failed: {error}")
+            self.fail(FlotaError(event[2][0], f"{source.title} has failed: {event[2][1]}"))
         self._ended.append(event)
-        if self.error or len(self._ended) == len(self._handlers):
+        if len(self._ended) == len(self._handlers):
             self.stop()
 
     def _stop(self, client: Client) -> None:
@@ -112,7 +127,7 @@ class Runners:
                 self.stopped.set(None)
 
         def announce(_: Event) -> None:
-            log(logging.INFO, "worker_stopping", "the worker is stopping; running handlers have their grace period")
+            log(logging.INFO, "worker_stopping", "stopping once running handlers end, or after the option grace")
 
         try:
             # The empty request moves the report to the background thread, because a signal handler must not log.

@@ -64,6 +64,7 @@ class Sender:
             if not isinstance(event[2], str):
                 _all_stored(event)
         except FlotaError as error:
+            self._connection.note_loss(error)
             log(
                 logging.ERROR,
                 "cancelled_send_failed",

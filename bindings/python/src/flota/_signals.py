@@ -4,9 +4,9 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, Protocol
 
 # Launchers forward a Ctrl-C that the terminal has delivered too. Such a copy comes within this time.
 REPEAT_SECONDS = 1.0
@@ -19,43 +19,69 @@ class SecondSignal(SystemExit):
     """Ends the process without waiting for handlers. A handler's own `SystemExit` only fails its job."""
 
 
+class Stoppable(Protocol):
+    def stop(self) -> None: ...
+    def give_up(self, error: BaseException) -> None: ...
+
+
+class _Handler:
+    """One handler of both signals, for all the workers that run on the main thread."""
+
+    def __init__(self) -> None:
+        self._previous = {number: signal.getsignal(number) or signal.SIG_DFL for number in DEFAULTS}
+        self._workers: list[Stoppable] = []
+        self._first_at: float | None = None
+
+    def __call__(self, number: int, _: object) -> None:
+        if self._first_at is None:
+            self._first_at = time.monotonic()
+            for worker in self._workers:
+                worker.stop()
+        elif not self._expects_copy(time.monotonic()):
+            self._restore()
+            # Under gevent, the exception can land in the greenlet of a handler.
+            for worker in self._workers:
+                worker.give_up(SecondSignal(128 + number))
+            if self._workers:
+                raise SecondSignal(128 + number)
+            signal.raise_signal(number)
+
+    def add(self, worker: Stoppable) -> None:
+        if not self._workers:
+            self._first_at = None
+        self._workers.append(worker)
+        if self._first_at is not None:
+            worker.stop()
+        for number in DEFAULTS:
+            signal.signal(number, self)
+
+    def remove(self, worker: Stoppable) -> None:
+        self._workers.remove(worker)
+        # An idle worker can stop before the copy of a signal arrives.
+        if not self._workers and not self._expects_copy(time.monotonic()):
+            self._restore()
+
+    def _expects_copy(self, now: float) -> bool:
+        return self._first_at is not None and now - self._first_at <= REPEAT_SECONDS
+
+    def _restore(self) -> None:
+        for number in filter(_is_ours, DEFAULTS):
+            signal.signal(number, self._previous[number])
+
+
 @contextmanager
-def stop_on_signal(stop: Callable[[], None], give_up: Callable[[BaseException], None]) -> Iterator[None]:
+def stop_on_signal(worker: Stoppable) -> Iterator[None]:
     """Does nothing outside the main thread."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    previous = {number: signal.getsignal(number) or signal.SIG_DFL for number in DEFAULTS}
-    is_running = True
-    first_at: float | None = None
-
-    def restore() -> None:
-        for number, handler in previous.items():
-            if signal.getsignal(number) is on_signal:
-                signal.signal(number, handler)
-
-    def on_signal(number: int, _: object) -> None:
-        nonlocal first_at
-        if first_at is None:
-            first_at = time.monotonic()
-            stop()
-        elif time.monotonic() - first_at > REPEAT_SECONDS:
-            restore()
-            if is_running:
-                # Under gevent, the exception can land in the greenlet of a handler.
-                give_up(SecondSignal(128 + number))
-                raise SecondSignal(128 + number)
-            signal.raise_signal(number)
-
-    for number in previous:
-        signal.signal(number, on_signal)
+    installed = signal.getsignal(signal.SIGTERM)
+    handler = installed if isinstance(installed, _Handler) else _Handler()
+    handler.add(worker)
     try:
         yield
     finally:
-        is_running = False
-        # An idle worker can stop before the copy of a signal arrives.
-        if first_at is None or time.monotonic() - first_at > REPEAT_SECONDS:
-            restore()
+        handler.remove(worker)
 
 
 def is_handled_by_application() -> bool:
@@ -63,7 +89,7 @@ def is_handled_by_application() -> bool:
 
 
 def _is_ours(number: int) -> bool:
-    return getattr(signal.getsignal(number), "__module__", None) == __name__
+    return isinstance(signal.getsignal(number), _Handler)
 
 
 def _before_fork() -> None:

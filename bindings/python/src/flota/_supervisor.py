@@ -14,12 +14,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
+from ._log import log
 from ._supervision import Policy
 
 if TYPE_CHECKING:
     from . import Worker
-
-_log = logging.getLogger("flota")
 
 # This variable marks a child. It holds the file descriptor of a socket to the parent, for the reports below.
 _PARENT = "_FLOTA_SUPERVISOR"
@@ -137,11 +136,11 @@ def _supervise(processes: int) -> int:
         was_stopping = policy.is_stopping
         delay = policy.exited(index, code, has_raised, time.monotonic())
         if delay is not None:
-            _log.warning("worker process %s; replacing it in %g s", event, delay)
+            log(logging.WARNING, "process_ended", f"worker process {event}; replacing it in {delay:g} s")
         elif not was_stopping:
-            _log.error("worker process %s; giving up, because the program cannot start", event)
+            log(logging.ERROR, "worker_failed", f"worker process {event}; giving up, because the program cannot start")
         elif code not in (0, -signal.SIGTERM):
-            _log.warning("worker process %s", event)
+            log(logging.WARNING, "process_ended", f"worker process {event}")
 
     with _on_signal(signals.append):
         while not policy.is_done:
@@ -158,12 +157,20 @@ def _supervise(processes: int) -> int:
                 was_stopping = policy.is_stopping
                 policy.signalled(signals.pop(0), time.monotonic())
                 if not was_stopping:
-                    _log.info("stopping the worker processes; a second signal abandons their running jobs")
+                    log(
+                        logging.INFO,
+                        "worker_stopping",
+                        "stopping the worker processes; a second signal abandons their running jobs",
+                    )
             for index, child in list(children.items()):
                 code = child.process.poll()  # Before reading, so that the reports of a dead child are complete.
                 if _LOADED in child.read():
                     policy.loaded(index, time.monotonic())
-                    _log.info("worker process %d started (%d of %d)", child.process.pid, index + 1, processes)
+                    log(
+                        logging.INFO,
+                        "process_started",
+                        f"worker process {child.process.pid} started ({index + 1} of {processes})",
+                    )
                 if code is not None:
                     children.pop(index).close()
                     how = f"exited with status {code}" if code >= 0 else f"was killed by signal {-code}"

@@ -18,8 +18,10 @@ class Threads:
     calls get a thread each. The threads are daemons, so that a hung handler cannot keep the process alive.
     """
 
-    def __init__(self, function: Callable[[Any], object], limit: int, flush: Callable[[], None]) -> None:
-        self._function, self._limit, self._flush = function, limit, flush
+    def __init__(
+        self, function: Callable[[Any], object], context: contextvars.Context, limit: int, flush: Callable[[], None]
+    ) -> None:
+        self._function, self._context, self._limit, self._flush = function, context, limit, flush
         self._lock = threading.Lock()
         self._calls: deque[Call] = deque()
         self._sleepers: list[Callable[[], None]] = []
@@ -84,4 +86,4 @@ class Threads:
             # The outcomes of earlier calls must not wait for this one. A thread that is on its way will flush them.
             if not (self._is_waking or self._calls and self._wake()):
                 self._flush()
-            contextvars.Context().run(call.run, self._function)
+            self._context.copy().run(call.run, self._function)

@@ -6,15 +6,17 @@ import asyncio
 import contextlib
 import contextvars
 import inspect
+import logging
 import os
 import threading
 from collections.abc import Callable
 from typing import Any
 
 from ._arguments import describe
-from ._errors import invalid
+from ._errors import FlotaError, invalid
 from ._gevent import has_green_threads
 from ._handlers import is_async, sources_of, unwrap
+from ._log import log
 from ._promise import Promise
 from ._runners import Handler, Runners
 from ._signals import is_handled_by_application, stop_on_signal
@@ -33,7 +35,11 @@ class Worker:
     def __init__(self, *handlers: Callable[[Any], object]) -> None:
         if not handlers:
             raise invalid("a Worker needs at least one handler")
-        self._handlers = list({(source, id(f)): (source, f) for it in handlers for source, f in _read(it)}.values())
+        found: dict[object, Handler] = {}
+        for source, function in (pair for handler in handlers for pair in _read(handler)):
+            if found.setdefault((source.connection, source.title), (source, function))[1] != function:
+                raise invalid(f"{source.title} has two handlers, which would split its work; give each its own topic")
+        self._handlers = list(found.values())
         self._runners: dict[int, Runners] = {}
         self._is_stop_wanted = False
         self._loop_thread: threading.Thread | None = None
@@ -41,7 +47,7 @@ class Worker:
     def run(self) -> None:
         """Runs until SIGTERM, Ctrl-C, `stop` or the close of the fleet. A second signal does not wait for handlers."""
         runners = self._prepare()
-        with stop_on_signal(runners.stop, runners.give_up):
+        with stop_on_signal(runners):
             try:
                 self._start(runners)
                 runners.stopped.wait()
@@ -52,17 +58,14 @@ class Worker:
     async def arun(self) -> None:
         """Like `run`, and also stops when cancelled. It leaves the signals to a server that handles SIGTERM."""
         runners = self._prepare()
-        signals = stop_on_signal(runners.stop, runners.give_up)
-        with contextlib.nullcontext() if is_handled_by_application() else signals:
+        with contextlib.nullcontext() if is_handled_by_application() else stop_on_signal(runners):
             runners.start()
             try:
                 await runners.stopped.await_()
             except asyncio.CancelledError:
-                if not runners.is_stopping:
-                    runners.stop()
-                    await runners.stopped.await_()
+                await _stop_despite_cancellation(runners)
                 raise
-        _check(runners)
+        runners.check()
 
     def stop(self) -> None:
         """Asks the worker to take no more jobs, and returns at once. Running handlers have their `grace` period."""
@@ -82,14 +85,16 @@ class Worker:
     async def __aenter__(self) -> Worker:
         runners = self._prepare()
         runners.start()
-        _check(runners)
+        runners.check()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
+    async def __aexit__(self, kind: object, *_: object) -> None:
         if runners := self._runners.get(os.getpid()):
+            if kind is asyncio.CancelledError:
+                await _stop_despite_cancellation(runners)
             runners.stop()
             await runners.stopped.await_()
-            _check(runners)
+            runners.check()
 
     def _prepare(self) -> Runners:
         previous = self._runners.get(os.getpid())
@@ -115,13 +120,18 @@ class Worker:
             started.wait()
         else:
             runners.start()
-        _check(runners)
+        runners.check()
 
     def _finish(self, runners: Runners) -> None:
         runners.stopped.wait()
         if self._loop_thread:
             self._loop_thread.join(2 * CLEANUP_SECONDS)
-        _check(runners)
+            if self._loop_thread.is_alive():
+                message = (
+                    "an async handler has not ended; if it uses `to_thread`, Python waits for that before it exits"
+                )
+                log(logging.WARNING, "consumer_stuck", message)
+        runners.check()
 
 
 async def _serve(runners: Runners, started: Promise[None]) -> None:
@@ -130,15 +140,17 @@ async def _serve(runners: Runners, started: Promise[None]) -> None:
     try:
         await runners.stopped.await_()
     except asyncio.CancelledError:
-        runners.error = RuntimeError("the worker's event loop was ended by a task, for example with sys.exit()")
-        runners.stop()
+        runners.fail(FlotaError("closed", "a task has ended its event loop, for example with sys.exit()"))
     if tasks := asyncio.all_tasks() - {asyncio.current_task()}:
         await asyncio.wait(tasks, timeout=CLEANUP_SECONDS)
 
 
-def _check(runners: Runners) -> None:
-    if runners.error:
-        raise runners.error
+async def _stop_despite_cancellation(runners: Runners) -> None:
+    """AnyIO cancels each await of a cancelled task, which would end the loop under the running handlers."""
+    runners.stop()
+    while not runners.stopped.is_set:
+        with contextlib.suppress(asyncio.CancelledError):
+            await runners.stopped.await_()
 
 
 def _read(handler: Callable[[Any], object]) -> list[Handler]:

@@ -56,6 +56,28 @@ deploy_programs() {
     etcd kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 docker-compose ruff mypy
 }
 
+# Usage: python_venv FOLDER-VERSION GROUP
+# Creates a virtual environment of that Python version, with a dependency group of the Python package. Without that Python and
+# without micromamba, it reports a skip and returns 1.
+python_venv() {
+  local version=${1##*-} project=bindings/python/pyproject.toml
+  local python=python$version base=$CARGO_TARGET_DIR/python-$version
+  # The copy of pyproject.toml is written last, so it marks a complete folder.
+  if cmp --silent "$project" "$1/pyproject.toml"; then return 0; fi
+  if command -v micromamba >/dev/null; then
+    python=$base/bin/python
+    [[ -x $python ]] || micromamba create --quiet --yes --prefix "$base" --override-channels --channel conda-forge "python=$version" || exit 1
+  elif ! "$python" --version; then
+    skip "$python: it is missing, and so is micromamba, which would install it"
+    return 1
+  fi
+  "$python" -m venv --clear "$1" || exit 1
+  # Older versions of pip lack --group.
+  "$1/bin/pip" install --quiet --disable-pip-version-check 'pip>=25.1' || exit 1
+  "$1/bin/pip" install --quiet --disable-pip-version-check --group "$project:$2" || exit 1
+  cp "$project" "$1"
+}
+
 broadcast_programs() {
   kafka_programs
   debian_programs redis-server nats-server rabbitmq-server

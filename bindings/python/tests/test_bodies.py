@@ -149,6 +149,9 @@ def test_a_body_that_would_not_arrive_whole_is_refused(fleet):
     ]
     changed = [
         (Login, Login(password="x")),
+        (None, [Login(password="x")]),
+        (Login, Login(password="x").model_dump()),
+        (Customer, {"fullName": "A", "since": b"2030-01-01T12:00:00Z"}),
         (Login, Login(user_id=7)),
         (str, b"x"),
         (dict, {"a": NOON}),

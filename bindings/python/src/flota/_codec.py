@@ -10,7 +10,7 @@ import msgspec
 
 from ._arguments import describe, expect_text
 from ._errors import InvalidInput, invalid
-from ._schema import Schema, dump_any, dump_plain, explain_mismatch, find_change
+from ._schema import Schema, dump_any, dump_plain, explain_mismatch, find_change, has_secret
 from ._verdicts import Reject
 
 
@@ -34,9 +34,11 @@ class Codec:
             if isinstance(data, (bytes, bytearray, memoryview)):
                 return bytes(data)
             raise invalid(f"a body with the format 'bytes' must be bytes, not {describe(data)}")
+        body = _dump(self._schema.dump if self._schema else dump_plain, data)
+        if b'"**********"' in body and has_secret(data):
+            raise invalid("a secret would arrive as asterisks; send a reference to it, or give its field a serializer")
         if self._schema is None:
-            return _dump(dump_plain, data)
-        body = _dump(self._schema.dump, data)
+            return body
         try:
             received = self._schema.parse(body)
         except Exception as error:

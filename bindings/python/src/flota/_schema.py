@@ -56,6 +56,10 @@ def find_change(sent: Any, received: Any, path: str = "$") -> str | None:
     elif isinstance(sent, Mapping) and isinstance(received, Mapping) and len(sent) == len(received):
         pairs = zip(sent.items(), received.values(), strict=True)
         parts = [(name, value, received.get(name, in_place)) for (name, value), in_place in pairs]
+    elif isinstance(sent, Mapping) and (names := _field_names(received)) is not None:
+        # A dict is raw input, whose JSON values validators may convert.
+        raw = (str, int, float, dict, list, type(None))
+        parts = [(name, sent[name], getattr(received, name)) for name in names if not isinstance(sent.get(name), raw)]
     elif isinstance(sent, (list, tuple)) and isinstance(received, (list, tuple)) and len(sent) == len(received):
         parts = [(index, *pair) for index, pair in enumerate(zip(sent, received, strict=True))]
     elif isinstance(sent, datetime) and isinstance(received, datetime):
@@ -66,6 +70,14 @@ def find_change(sent: Any, received: Any, path: str = "$") -> str | None:
         is_plain = isinstance(sent, (str, int, float, list, tuple, dict))
         return None if is_plain and received not in (None, ...) and not isinstance(sent, type(received)) else path
     return next(filter(None, (find_change(first, second, f"{path}.{name}") for name, first, second in parts)), None)
+
+
+def has_secret(value: Any) -> bool:
+    """Returns whether a value holds one that Pydantic masks."""
+    if (names := _field_names(value)) is not None:
+        return any(has_secret(getattr(value, name, None)) for name in names)
+    parts = value.values() if isinstance(value, Mapping) else value if isinstance(value, (list, tuple, set)) else ()
+    return hasattr(value, "get_secret_value") or any(map(has_secret, parts))
 
 
 def _field_names(value: Any) -> list[str] | None:

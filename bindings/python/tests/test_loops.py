@@ -172,6 +172,25 @@ def test_a_log_handler_that_fails_neither_hides_a_report_nor_stops_the_worker(fl
     assert "division by zero (logging failed" in capsys.readouterr().err
 
 
+def test_a_log_handler_can_send_while_the_background_thread_logs_and_many_threads_wait(monkeypatch, fleet):
+    class Sender(logging.Handler):
+        def emit(self, record):
+            if record.code == "handler_failed":
+                until(lambda: jobs[0].aborted)
+                sent.append(fleet.topic("logs").send(1))
+
+    def handle(job):
+        jobs.append(job)
+        raise flota.Reject
+
+    jobs, sent = [], []
+    monkeypatch.setattr("flota._client.DIRECT_QUEUES", 0)
+    monkeypatch.setattr(logging.getLogger("flota"), "handlers", [Sender()])
+    with flota.Worker(fleet.topic("t").group("g", handler_timeout=0.5).handler(handle)):
+        fleet.topic("t").send(1)
+        until(lambda: sent)
+
+
 def test_definitions_start_no_thread_and_the_environment_is_read_on_first_use(flota_brokers, tmp_path):
     source = f"""
         import os, flota

@@ -33,6 +33,7 @@ class Client:
         self._thread: int | None = None
         self._loops: dict[weakref.ref[asyncio.AbstractEventLoop], LoopDispatcher] = {}
         self._direct: list[Queue | None] = [None] * DIRECT_QUEUES
+        self._crowd: Dispatcher | None = None
         self._is_closing = False
         self._close_result = CLOSED
         self._closed: Promise[Event] = Promise()
@@ -52,10 +53,7 @@ class Client:
         try:
             spare = self._direct.pop()
         except IndexError:
-            # A log handler can send, and runs on the background thread.
-            if threading.get_ident() == self._thread:
-                return _request_directly(self.background.queue.another(), start)
-            return self._request_in_background(start)
+            return self._request_in_crowd(start)
         try:
             spare = spare or self.background.queue.another()
             return _request_directly(spare, start)
@@ -117,21 +115,21 @@ class Client:
         self._close_result = event
         self.background.queue.begin_exit()
 
-    def _request_in_background(self, start: Start) -> Event:
+    def _request_in_crowd(self, start: Start) -> Event:
+        # The background thread cannot serve these: it logs, and the sender may be a log handler that holds its lock.
+        if (crowd := self._crowd) is None:
+            crowd = Dispatcher(self.background.queue.another())
+            _thread.start_new_thread(_receive_all, (crowd, lambda: None))
+            self._crowd = crowd
         result: Promise[Event] = Promise()
-        token = self.background.submit(start, result.set)
+        token = crowd.submit(start, result.set)
         try:
             return result.wait()
         finally:
-            self.background.abort(token)
+            crowd.abort(token)
 
     def _receive(self) -> None:
-        # Under gevent, this is a greenlet, which a forked child inherits.
-        with contextlib.suppress(Refused):
-            while self.background.receive():
-                self._sweep()
-                wait_for_events(self.background.queue, SWEEP_SECONDS)
-            self._sweep()
+        _receive_all(self.background, self._sweep)
         self._closed.set(self._close_result)
 
     def _sweep(self) -> None:
@@ -142,6 +140,15 @@ class Client:
                 dispatcher.receive()
                 if dispatcher.is_idle:
                     self._loops.pop(reference, None)
+
+
+def _receive_all(dispatcher: Dispatcher, after_each: Callable[[], None]) -> None:
+    # Under gevent, this is a greenlet, which a forked child inherits.
+    with contextlib.suppress(Refused):
+        while dispatcher.receive():
+            after_each()
+            wait_for_events(dispatcher.queue, SWEEP_SECONDS)
+        after_each()
 
 
 def _request_directly(queue: Queue, start: Start) -> Event:

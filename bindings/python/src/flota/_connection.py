@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import os
+import threading
 import weakref
 from collections.abc import Callable
 from typing import NoReturn
@@ -65,9 +66,13 @@ class Connection:
     def request(self, start: Start) -> Event:
         try:
             client = self.client()
-            return client.request(functools.partial(start, client))
+            event = client.request(functools.partial(start, client))
         except Refused as refused:
             return rejection(refused)
+        if client.is_exiting and event[0] == REJECTED and event[2][0] == "closed" and threading.current_thread().daemon:
+            # The thread ends silently, as it would in any other wait.
+            raise SystemExit
+        return event
 
     async def arequest(self, start: Start, on_unseen: Callable[[Event], None] | None = None) -> Event:
         try:

@@ -8,6 +8,7 @@ import contextvars
 import inspect
 import logging
 import os
+import sys
 import threading
 from collections.abc import Callable
 from typing import Any
@@ -148,9 +149,11 @@ async def _serve(runners: Runners, started: Promise[None]) -> None:
 async def _stop_despite_cancellation(runners: Runners) -> None:
     """AnyIO cancels each await of a cancelled task, which would end the loop under the running handlers."""
     runners.stop()
-    while not runners.stopped.is_set:
-        with contextlib.suppress(asyncio.CancelledError):
-            await runners.stopped.await_()
+    anyio = sys.modules.get("anyio")
+    with anyio.CancelScope(shield=True) if anyio else contextlib.nullcontext():
+        while not runners.stopped.is_set:
+            with contextlib.suppress(asyncio.CancelledError):
+                await runners.stopped.await_()
 
 
 def _read(handler: Callable[[Any], object]) -> list[Handler]:

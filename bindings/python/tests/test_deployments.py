@@ -421,6 +421,7 @@ def test_ctrl_c_interrupts_the_exit_hook(start, broker):
             task = asyncio.ensure_future(jobs.asend(0))
             await asyncio.sleep(0.1)
 
+        signal.signal(signal.SIGINT, signal.default_int_handler)
         asyncio.run(main())
         atexit.register(say, "exiting")
     """

@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use flota_tokio::ErrorKind;
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use serde::Serialize;
@@ -109,7 +108,7 @@ impl Bridge {
         let _ = self.stage(Command::Settle(handler, outcome));
     }
 
-    /// Ends a request that only waits for a result, or an abortable send. The host must ignore its event, if one still comes.
+    /// Ends a request that only waits for a result, or a bulk send. The host must ignore its event, if one still comes.
     pub fn abort(&self, request: Token) {
         lock(&self.shared.abortable).remove(&request).iter().for_each(AbortHandle::abort);
     }
@@ -169,9 +168,13 @@ impl Bridge {
         Ok(token)
     }
 
+    pub(crate) fn check_open(&self) -> Result<(), Failure> {
+        if lock(&self.thread.outbox).is_some() { Ok(()) } else { Err(Failure::closed()) }
+    }
+
     pub(crate) fn stage(&self, command: Command) -> Result<(), Failure> {
         let mut outbox = lock(&self.thread.outbox);
-        let outbox = outbox.as_mut().ok_or_else(|| Failure::new(ErrorKind::Closed, "the client is closed"))?;
+        let outbox = outbox.as_mut().ok_or_else(Failure::closed)?;
         outbox.staged.push(command);
         if outbox.staged.len() >= BURST {
             outbox.flush();

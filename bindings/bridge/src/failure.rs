@@ -42,6 +42,10 @@ impl Failure {
         Self { code: kind.code(), message: message.to_string(), may_have_taken_effect: false }
     }
 
+    pub(crate) fn closed() -> Self {
+        Self::new(ErrorKind::Closed, "the client is closed")
+    }
+
     pub(crate) fn ambiguous(message: String) -> Self {
         Self { code: ErrorKind::Ambiguous.code(), message, may_have_taken_effect: true }
     }

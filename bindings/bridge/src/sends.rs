@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use flota_tokio::config::Limits;
 use flota_tokio::topic::TopicSpec;
-use flota_tokio::{Broadcast, Error, ErrorKind, Message, Stored, Topic};
+use flota_tokio::{Broadcast, Error, ErrorKind, Message, MessageId, Stored, Topic};
 use serde::{Serialize, Serializer};
 
 use crate::bridge::Command;
@@ -28,6 +28,15 @@ pub struct Destination(Arc<Target>);
 enum Target {
     Topic(Topic),
     Channel(Broadcast),
+}
+
+impl Target {
+    async fn send(&self, message: Message) -> Result<Stored, Error> {
+        match self {
+            Self::Topic(topic) => topic.send(message).await,
+            Self::Channel(channel) => channel.publish(message).await,
+        }
+    }
 }
 
 impl Destination {
@@ -61,15 +70,19 @@ impl Bridge {
 
     /// Sends a message. Resolves to its id.
     pub fn send(&self, to: &Destination, body: Bytes, options: &str) -> Result<Token, Failure> {
-        let token = self.shared.token();
-        self.stage(Command::Send(token, self.outgoing(to, body, options)?))?;
+        let (message, target) = (self.message(to, body, options)?, Arc::clone(&to.0));
+        let (token, room) = (self.shared.token(), self.reserve(std::iter::once(message.len()))?);
+        self.stage(Command::Send(token, Outgoing { target, message, room }))?;
         Ok(token)
     }
 
-    /// Like [`send`](Self::send), but slower. After an [abort](Self::abort), the message may be stored, and no exit waits for it.
-    pub fn send_abortable(&self, to: &Destination, body: Bytes, options: &str) -> Result<Token, Failure> {
-        let outgoing = self.outgoing(to, body, options)?;
-        self.query(|_| outgoing.send())
+    /// Like [`send`](Self::send), for a thread that polls the future itself, which is faster than an event.
+    /// If the future is dropped, the message may be stored, and no exit waits for it.
+    pub async fn send_directly(&self, to: &Destination, body: Bytes, options: &str) -> Result<MessageId, Failure> {
+        let message = self.message(to, body, options)?;
+        let _room = self.reserve(std::iter::once(message.len()))?;
+        self.check_open()?;
+        to.0.send(message).await.map(|stored| stored.id).map_err(|error| self.shared.failure(&error))
     }
 
     /// Sends bodies with their options in order, or none if an option is invalid. Resolves to an id or a failure for each.
@@ -91,11 +104,6 @@ impl Bridge {
             let results = results.into_iter().map(|result| room.finish(result).unwrap_or_else(Sent::Failed));
             Ok((results.collect::<Vec<_>>(), Bytes::new()))
         })
-    }
-
-    fn outgoing(&self, to: &Destination, body: Bytes, options: &str) -> Result<Outgoing, Failure> {
-        let message = self.message(to, body, options)?;
-        Ok(Outgoing { room: self.reserve(std::iter::once(message.len()))?, target: Arc::clone(&to.0), message })
     }
 
     /// One request counts as at most half of the limit, so that a large batch fits and leaves room for other senders.
@@ -146,10 +154,7 @@ impl Outgoing {
 
     pub(crate) async fn send(mut self) -> Result<(impl Serialize, Bytes), Failure> {
         self.room.unfinished = 1;
-        let result = match &*self.target {
-            Target::Topic(topic) => topic.send(self.message).await,
-            Target::Channel(channel) => channel.publish(self.message).await,
-        };
+        let result = self.target.send(self.message).await;
         Ok((self.room.finish(result)?, Bytes::new()))
     }
 }

@@ -177,7 +177,7 @@ def test_a_log_handler_can_send_while_the_background_thread_logs_and_many_thread
         def emit(self, record):
             if record.code == "handler_failed":
                 until(lambda: jobs[0].aborted)
-                sent.append(fleet.topic("logs").send(1))
+                sent.append(fleet.topic("logs").send_all([1]))
 
     def handle(job):
         jobs.append(job)

@@ -46,7 +46,7 @@ def test_many_threads_get_their_own_results(fleet, flota_brokers):
     flota_brokers.kill()
     ids, topic = [str(uuid4()) for _ in range(500)], fleet.topic("t", wait="5m")
     with ThreadPoolExecutor(50) as threads:
-        stored = threads.map(lambda id: topic.send(1, id=id).id, ids)
+        stored = threads.map(lambda id: topic.send_all([id], each=lambda id: {"id": id})[0].id, ids)
         flota_brokers.restart()
         assert list(stored) == ids
 

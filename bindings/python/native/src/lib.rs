@@ -1,10 +1,11 @@
 //! The extension module of Flota for Python. It converts between Python values and those of [`flota_bridge`], which documents
 //! the methods. `src/flota/_native.pyi` declares their types.
 //!
-//! No method waits for the network or releases the GIL. Python waits on a socket, so signals, asyncio and gevent work as usual.
+//! Only `send_blocking` waits for the network. Otherwise Python waits on a socket, so signals, asyncio and gevent work as usual.
 
 #![forbid(unsafe_code)]
 
+mod blocking;
 mod process;
 mod queue;
 mod testing;

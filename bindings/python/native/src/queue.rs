@@ -8,6 +8,7 @@ use flota_bridge::{Bridge, Bytes, Dialect, Failure, Outcome, Token};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
+use crate::blocking::block_on;
 use crate::guard;
 use crate::process::Owned;
 use crate::wakeup::Wakeup;
@@ -111,8 +112,9 @@ impl Queue {
         self.request(|bridge| bridge.send(to.get()?, Bytes::copy_from_slice(body), options))
     }
 
-    fn send_abortable(&self, to: &Handle, body: &[u8], options: &str) -> PyResult<u64> {
-        self.request(|bridge| bridge.send_abortable(to.get()?, Bytes::copy_from_slice(body), options))
+    fn send_blocking(&self, py: Python<'_>, to: &Handle, body: &[u8], options: &str) -> PyResult<String> {
+        let send = async { self.bridge.get()?.send_directly(to.get()?, Bytes::copy_from_slice(body), options).await };
+        block_on(py, send).map(|id| id.to_string())
     }
 
     /// `options` has one element for each body, or one for all.

@@ -34,6 +34,13 @@ class Codec:
             if isinstance(data, (bytes, bytearray, memoryview)):
                 return bytes(data)
             raise invalid(f"a body with the format 'bytes' must be bytes, not {describe(data)}")
+        if self._schema is None:
+            # msgspec is much faster, but also accepts values that it cannot restore, such as dates and NaN.
+            try:
+                if msgspec.json.decode(body := msgspec.json.encode(data)) == data:
+                    return body
+            except Exception:
+                pass
         body = _dump(self._schema.dump if self._schema else dump_plain, data)
         if b'"**********"' in body and has_secret(data):
             raise invalid("a secret would arrive as asterisks; send a reference to it, or give its field a serializer")

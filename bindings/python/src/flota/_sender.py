@@ -7,10 +7,12 @@ from typing import Any
 from ._arguments import describe, encode_options
 from ._codec import Codec
 from ._connection import LazyHandle, Start
-from ._errors import BulkError, FlotaError, invalid, to_error
+from ._errors import BulkError, FlotaError, failure_of, invalid, to_error
 from ._events import Event, value_of
+from ._gevent import has_green_threads
 from ._log import log
 from ._messages import Stored
+from ._native import Refused
 
 Options = Mapping[str, object]
 Each = Callable[[Any], Options] | None
@@ -23,10 +25,14 @@ class Sender:
 
     def send(self, data: object, options: Options) -> Stored:
         body, encoded = self._codec.encode(data), encode_options(options)
-        event = self._connection.request(
-            lambda client, queue: queue.send_abortable(self._to.get(client), body, encoded)
-        )
-        return Stored(value_of(event, is_send=True))
+        if has_green_threads():
+            event = self._connection.request(lambda client, queue: queue.send(self._to.get(client), body, encoded))
+            return Stored(value_of(event, is_send=True))
+        try:
+            client = self._connection.client()
+            return Stored(client.background.queue.send_blocking(self._to.get(client), body, encoded))
+        except Refused as refused:
+            raise to_error(failure_of(refused), is_send=True) from None
 
     async def asend(self, data: object, options: Options) -> Stored:
         body, encoded = self._codec.encode(data), encode_options(options)

@@ -232,7 +232,7 @@ def test_a_handler_uses_and_terminates_a_pool(start, method):
     source = f"""
         def block():
             open(str(os.getpid()), "w").close()
-            ctypes.PyDLL(None).system(b"sleep 300")  # Like a long computation, this runs no Python signal handler.
+            sum(range(10**15))  # This runs no Python signal handler.
 
         def receipt():
             fleet.topic("receipts").send(0)

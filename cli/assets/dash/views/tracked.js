@@ -31,13 +31,14 @@ const STATES = {
 export function statusCard(topic, job, status) {
   if (!job) return h('div.card', null, empty('Not a message id', prose('Enter a whole id, as `flota send --print-ids` prints it.')));
   const text = (/** @type {string | null} */ value) => h('span', { class: value ? null : 'muted' }, value ?? UNKNOWN);
+  const traceback = (/** @type {string | null} */ error) => (error?.includes('\n') ? h('pre.reason', null, error) : null);
   /** @type {import('../widgets.js').Column<TrackedGroup>[]} */
   const columns = [
     { label: 'Group', style: 'name', cell: (it) => it.group },
     { label: 'State', style: 'name', cell: (it) => badge(...STATES[it.state]) },
     { label: 'Attempt', style: 'num', cell: (it) => text(it.attempt === null ? null : number(it.attempt)) },
     { label: 'Progress', style: 'num', cell: (it) => text(progress(it)) },
-    { label: 'Result or error', style: 'text.full', cell: (it) => (it.error?.includes('\n') ? h('pre.reason', null, it.error) : text(it.error ?? result(it))) },
+    { label: 'Result or error', style: 'text.full', cell: (it) => traceback(it.error) ?? text(it.error ?? result(it)) },
   ];
   if (status.allow_changes) columns.push({ label: 'Action', style: 'num.action', cell: (it) => cancelButton(topic, job.id, it) });
   const note = 'A job has no record while it waits unnamed, after its record has expired, and in a group that does not track.';

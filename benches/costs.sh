@@ -7,9 +7,6 @@
 #
 # Needs valgrind. Each stage runs twice; the difference between the runs is free of what comes before and after. Another
 # compiler makes other instructions, so with another one than the baseline's nothing fails.
-#
-# To compare: a loop by hand over one connection, pipelined, executes 5,400 instructions for a send and 6,000 for a
-# delivery, in all. Handles and wake-ups, which are not measured here, need 1,200 and 600 of ours.
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."

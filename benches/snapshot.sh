@@ -5,9 +5,6 @@
 #
 # Both should be release builds. Each partition has one group and one undelivered message. The commands take turns, and
 # the table gives their medians. Needs redis-server, redis-cli, curl and python3.
-#
-# On two virtual cores of an Intel Xeon, without link-time optimisation, the medians of five rounds are 511 ms (422 to
-# 560) for the whole `flota topics` process, and 583 ms (453 to 679) for a snapshot of `flota dash`.
 set -euo pipefail
 shopt -s inherit_errexit
 

@@ -7,19 +7,10 @@
 # of startup and shutdown. Batch sizes depend on timing, so each figure is the median of ROUNDS (default 3) such pairs.
 #
 # Bodies have 100 bytes, handlers are empty, and the exporter's work is included. Without the feature, the metrics code
-# is not compiled. These figures are from ROUNDS=1 with Rust 1.95 and Redis 7.0, on two virtual cores of an Intel Xeon.
-# Repeated runs differ by up to about 1%.
+# is not compiled.
 #
-#     workload                  feature off   no recorder   ratio   Prometheus   ratio
-#     send (from 250 tasks)           5,655         5,749   1.017        5,852   1.035
-#     send_all                        5,368         5,446   1.015        5,546   1.033
-#     send_serial                    16,606        16,677   1.004       16,670   1.004
-#     run                             3,936         3,991   1.014        4,072   1.035
-#     subscribe                       4,271         4,319   1.011        4,446   1.041
-#
-# These workloads are fast enough for the histograms to be sampled. A recorded duration costs about 350 instructions for
-# a send and 700 for a handler. Below 256 messages a second every message pays that, so the ratio can exceed 1.05. The
-# total stays below about 200,000 instructions a second per series.
+# These workloads are fast enough for the histograms to be sampled. Below 256 messages a second, the duration of every
+# message is recorded, so the ratio can exceed the limit.
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."

@@ -8,7 +8,7 @@
 //! because on any machine that indicates a scaling bug.
 //!
 //! A word after `--` selects the cases whose names contain it. `FLOTA_LARGE=1` adds a case with 1,000 brokers and 2,000
-//! services, which takes about six minutes and 7 GB.
+//! services, which takes several minutes and gigabytes.
 
 use std::cell::Cell;
 use std::process::ExitCode;

@@ -8,13 +8,6 @@
 //! Each service sends and consumes. The benchmark fails if a service is not connected 30 s after the restart, or if an
 //! oracle reports a violation, such as a lost or unhandled message.
 //!
-//! | Broker | Downtime | Half reconnected | All reconnected | Most connections in 10 ms |
-//! | --- | --: | --: | --: | --: |
-//! | announced every second | 2 s | 4 ms | 6 ms | 400 |
-//! | announced every second | 60 s | 3 ms | 5 ms | 400 |
-//! | configured | 2 s | 0.4 s | 3.1 s | 14 |
-//! | configured | 60 s | 8 s | 29 s | 3 |
-//!
 //! Times start at the announcement, or for a configured broker when it accepts connections again. Without
 //! announcements, services detect the restart only by reconnecting, with a backoff.
 

@@ -1,8 +1,7 @@
 //! Sends per second of one client that 1, 2, 4 and 8 threads share.
 //!
 //! The threads, the driver and the server share two cores, so this shows the cost of contention and not the gain from
-//! more cores. On the hardware of `docs/benchmarks.md`, with 200,000 messages per thread and up to 256 in flight, the
-//! rates are 642, 696, 578 and 663 thousand a second.
+//! more cores.
 //!
 //! This test measures only the cost of passing messages to the driver:
 //!

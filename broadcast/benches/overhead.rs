@@ -3,9 +3,8 @@
 //! `.ci/broadcast --bench [ROUNDS [TEXT]]`, where TEXT selects rows. Each round runs both sides back to
 //! back, in alternating order. The result is the median of the rounds' ratios.
 //!
-//! The manual's figures are from 21 rounds against `async-nats` on NATS 2.9.10 with file storage, `lapin` on RabbitMQ
-//! 3.10.8, and `rdkafka` on Kafka 4.4.0. The client and the server share two cores. Both sides confirm every publish and
-//! have one subscriber with the same prefetch and acknowledgements, but the bare loop has no retries, timeouts or gap
+//! The bare clients are `async-nats` with file storage, `lapin` and `rdkafka`. Both sides confirm every publish and have
+//! one subscriber with the same prefetch and acknowledgements, but the bare loop has no retries, timeouts or gap
 //! detection.
 
 #![allow(clippy::unwrap_used, reason = "a benchmark")]

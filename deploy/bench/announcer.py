@@ -6,11 +6,7 @@ Exits 1 if a pod misses its announcements, or if the announcer misses the aim wh
 
 `.ci/nightly announcer` measures for 60 s in each mode. Each pod has 10.5 KB, and two of them change each second. The
 announcer runs with `--drain-on-stop`, and sends a signed datagram to every pod each second, over loopback. The aim is
-less than 50 MB and 5% of a core. On a virtual machine with two cores:
-
-    Role                           Peak resident memory   Share of one core
-    list and watch                 21 MB                  0.7%
-    only list, polling every 5 s   23 MB                  1.9%
+less than 50 MB and 5% of a core.
 """
 
 import argparse

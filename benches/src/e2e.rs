@@ -16,6 +16,7 @@ pub(crate) mod job;
 pub(crate) mod nats;
 pub(crate) mod peers;
 mod raw;
+pub(crate) mod rust;
 mod table;
 pub(crate) mod tls;
 
@@ -282,12 +283,11 @@ fn medians(rounds: &[Vec<Turn>], who: usize) -> Score {
         of.sort_by(f64::total_cmp);
         of[of.len() / 2]
     };
-    let rate = |turn: &Turn| turn.count as f64 / turn.seconds;
     let ratio = |ours: f64, theirs: f64| if theirs > 0.0 { ours / theirs } else { 0.0 };
     let cpu = |turn: &Turn| (turn.cpu + turn.server_cpu) / turn.count as f64;
     Score {
-        per_second: median(&|turn, _| rate(turn)),
-        ratio: median(&|turn, raw| ratio(rate(turn), rate(raw))),
+        per_second: median(&|turn, _| turn.rate()),
+        ratio: median(&|turn, raw| ratio(turn.rate(), raw.rate())),
         client_cpu: median(&|turn, _| turn.cpu * 1e6 / turn.count as f64),
         server_cpu: median(&|turn, _| turn.server_cpu * 1e6 / turn.count as f64),
         cpu_ratio: median(&|turn, raw| ratio(cpu(raw), cpu(turn))),

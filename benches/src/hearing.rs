@@ -11,12 +11,12 @@ use flota_core::output::{BrokerChange, Event, Output};
 use flota_tokio::connect;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::e2e::job::{Outcome, percentiles};
 
 /// The results of the discovery benchmark.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Hearing {
     pub(crate) announcing: usize,
     /// Announcements per second that an engine processes on a dedicated core.

@@ -1,4 +1,4 @@
-//! The commands that measure the figures in `docs/performance.md`: `cargo run --release -p flota-benches -- e2e`.
+//! The benchmarks behind `docs/performance.md`. `benches/measure.sh` runs them and saves their results.
 
 use clap::Parser;
 
@@ -27,43 +27,47 @@ enum Command {
     #[command(after_help = "Examples:
   flota-benches e2e --quick
   flota-benches e2e --rows send,consume --contenders flota
-  flota-benches e2e --rounds 5 --json > benches/results/e2e.jsonl")]
+  flota-benches e2e --rounds 5 --json")]
     E2e(e2e::Options),
     /// Measure fleets with a slow broker, capped brokers, many brokers, a replica or a million keys, against their aims
     #[command(after_help = "Examples:
   flota-benches fleet --rows late-send --rounds 1
   flota-benches fleet --rows equal,mixed
-  flota-benches fleet --json > benches/results/fleet.jsonl")]
+  flota-benches fleet --json")]
     Fleet(fleet::Options),
     /// Measure the commands, latency and throughput of up to 2,000 workers with one handler each, against their aims
     #[command(after_help = "Examples:
   flota-benches crowd --rows topic-50,call --commands
-  flota-benches crowd --json > benches/results/crowd.jsonl")]
+  flota-benches crowd --json")]
     Crowd(crowd::Options),
     /// Measure shared limits and tracked jobs with 50 workers on 4 brokers, against their aims
     #[command(after_help = "Examples:
   flota-benches controls --rows binding,loose --rounds 1
-  flota-benches controls --json > benches/results/controls.jsonl")]
+  flota-benches controls --json")]
     Controls(controls::Options),
     /// Measure `flota consume --post` and `flota gateway` against bare HTTP loops, and their memory behind a slow peer
     #[command(after_help = "Examples:
   flota-benches http --rows post,gateway --rounds 1
-  flota-benches http --json > benches/results/http.jsonl")]
+  flota-benches http --json")]
     Http(http::Options),
     /// Measure how soon clients with --bootstrap use a new broker, and what following the fleet costs
     #[command(after_help = "Examples:
   flota-benches bootstrap --rows join-4,send
-  flota-benches bootstrap --json > benches/results/bootstrap.jsonl")]
+  flota-benches bootstrap --json")]
     Bootstrap(bootstrap::Options),
+    /// Measure sends and jobs against other Rust job libraries, on a server with an append-only file
+    #[command(after_help = "Examples:
+  flota-benches rust --rounds 1")]
+    Rust(e2e::rust::Options),
     /// Measure throughput and latency against NATS JetStream (needs nats-server)
     #[command(after_help = "Examples:
   flota-benches nats --rows send --rounds 1
-  flota-benches nats --json > benches/results/nats.jsonl")]
+  flota-benches nats --json")]
     Nats(e2e::nats::Options),
     /// Measure the cost of more brokers, partitions and messages in flight, and of discovering 10,000 brokers
     #[command(after_help = "Examples:
   flota-benches scale --rounds 1
-  flota-benches scale --json > benches/results/scale.jsonl")]
+  flota-benches scale --json")]
     Scale(scale::Options),
     /// Measure throughput over mutual TLS, relative to plaintext
     #[command(after_help = "Examples:
@@ -73,10 +77,10 @@ enum Command {
     #[command(after_help = "Examples:
   flota-benches producers --messages 50000")]
     Producers(producers::Options),
-    /// Regenerate the tables in benches/results/README.md and the plots in docs/performance/, without measuring
+    /// Regenerate the published tables and plots from benches/results, without measuring
     #[command(after_help = "Examples:
   flota-benches publish")]
-    Publish,
+    Publish(publish::Options),
     /// Run one contender once (used internally by the other commands)
     #[command(hide = true)]
     #[command(after_help = "Examples:
@@ -98,11 +102,12 @@ fn main() -> Outcome<()> {
         Command::Controls(options) => controls::run(&options),
         Command::Http(options) => http::run(&options),
         Command::Bootstrap(options) => bootstrap::run(&options),
+        Command::Rust(options) => e2e::rust::run(&options),
         Command::Nats(options) => e2e::nats::run(&options),
         Command::Scale(options) => scale::run(&options),
         Command::Tls(options) => e2e::tls::run(&options),
         Command::Producers(options) => producers::run(&options),
-        Command::Publish => publish::run(),
+        Command::Publish(options) => publish::run(&options),
         Command::Contender(play) => e2e::play(play),
         Command::FleetClient { plan } => fleet::client::play(&plan),
     }

@@ -1,13 +1,4 @@
 //! Measures how cost grows with brokers, partitions, messages in flight and announcements.
-//!
-//! `publish` tabulates only the brokers. The other results, on the hardware of `docs/benchmarks.md`:
-//!
-//! - A message takes 1.8 µs of client CPU with 1 partition, and 2.9 µs with 1,000.
-//! - A message takes 700 bytes with 10,000 in flight, and 500 bytes with 100,000.
-//! - The engine handles up to 2.4 million announcements a second, and a client that reads its socket 300,000.
-//! - Among 10,000 brokers, a silent one expires 1 ms after its deadline.
-//!
-//! The share of a core that `docs/performance.md` gives for 10,000 brokers includes the engine's wake-ups.
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
@@ -68,16 +59,16 @@ impl PerMessage {
 }
 
 /// The cost of many partitions, or of many messages in flight, on one broker.
-#[derive(Debug, Serialize)]
-struct Many {
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Many {
     /// The row id: the quantity that is scaled.
-    what: &'static str,
+    pub(crate) what: String,
     /// The number of partitions or messages.
-    many: u64,
+    pub(crate) many: u64,
     /// The client's CPU time per message, in microseconds.
-    client_cpu: f64,
+    pub(crate) client_cpu: f64,
     /// Bytes of memory per message in flight, or 0 if not measured.
-    bytes_each: f64,
+    pub(crate) bytes_each: f64,
 }
 
 /// Runs the measurements and prints the results.
@@ -188,7 +179,12 @@ fn many(options: &Options) -> Outcome<Vec<Many>> {
         let task = Task { what, count, size: 64, load: many };
         let turn = flota.turn(&mut server, client_core, task)?;
         let each = 1.0 / turn.count as f64;
-        rows.push(Many { what: name, many, client_cpu: turn.cpu * 1e6 * each, bytes_each: turn.bytes as f64 * each });
+        rows.push(Many {
+            what: name.into(),
+            many,
+            client_cpu: turn.cpu * 1e6 * each,
+            bytes_each: turn.bytes as f64 * each,
+        });
     }
     Ok(rows)
 }

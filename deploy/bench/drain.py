@@ -1,15 +1,10 @@
 #!/usr/bin/env python3
 """Measures how the time of `--drain-on-stop` grows with the number of job records, and of scheduled messages.
 
-Set FLOTA_BIN to a release build. Needs redis-server. Prints each time, and the ratio of the medians, as JSON.
+Set FLOTA_BIN to a release build. Needs redis-server. Prints JSON lines in the form of benches/src/fleet/figure.rs.
 
 One broker drains into two, all with an append-only file. The broker has an old drain mark, so the drain does not wait
-for producers. The 2 s that it waits after the withdrawal are subtracted, so that only work is compared. One run on a
-virtual machine with two cores:
-
-    Data                 100,000   1,000,000   Ratio
-    job records          7.3 s     80 s        11.0
-    scheduled messages   8.0 s     83 s        10.3
+for producers. The 2 s that it waits after the withdrawal are subtracted, so that only work is compared.
 """
 
 import argparse
@@ -39,10 +34,13 @@ def main() -> None:
     parser.add_argument("--sizes", type=int, nargs=2, default=[100_000, 1_000_000])
     parser.add_argument("--runs", type=int, default=3)
     args = parser.parse_args()
-    for kind in ("records", "scheduled"):
+    for kind, name in (("records", "job records"), ("scheduled", "scheduled messages")):
         runs = [[measure(kind, size) for size in args.sizes] for _ in range(args.runs)]
         small, large = (statistics.median(times) for times in zip(*runs, strict=True))
-        print(json.dumps({"kind": kind, "ratio": round(large / small, 1)}), flush=True)
+        ratios = [larger / smaller for smaller, larger in runs]
+        labels = {"row": kind, "title": f"{args.sizes[1]:,} {name} / {args.sizes[0]:,}", "unit": "seconds"}
+        medians = {"value": large, "baseline": small, "ratio": statistics.median(ratios)}
+        print(json.dumps({**labels, **medians, "range": [min(ratios), max(ratios)]}), flush=True)
 
 
 def measure(kind: str, size: int) -> float:
@@ -62,7 +60,6 @@ def measure(kind: str, size: int) -> float:
         arrived = sum(redis(target, *count) for target in targets)
         if status != 0 or arrived != size:
             sys.exit(f"the drain exited with {status}, and {arrived} of {size} arrived:\n{announcer.stderr()}")
-        print(json.dumps({"kind": kind, "size": size, "seconds": round(seconds, 2)}), flush=True)
         return seconds
 
 

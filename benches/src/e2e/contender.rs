@@ -86,6 +86,13 @@ pub(crate) struct Turn {
     pub(crate) bytes: u64,
 }
 
+impl Turn {
+    /// Messages per second.
+    pub(crate) fn rate(&self) -> f64 {
+        self.count as f64 / self.seconds
+    }
+}
+
 /// The work that every contender is given.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Task {

@@ -1,4 +1,4 @@
-//! Other libraries as contenders. They have their own dependencies, and are built or installed only for `--peers`.
+//! Other libraries as contenders. They have their own dependencies, and are built or installed only when needed.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,17 +10,7 @@ const JOBS: &[&str] = &["send", "consume", "both", "latency"];
 
 /// The libraries that can be built or installed here. The others are reported on standard error as skipped.
 pub(crate) fn all() -> Vec<Contender> {
-    let mut all = Vec::new();
-    if has("shove, apalis, bullmq-rust", &mut build("flota-peers")) {
-        let contender = |name, setup, promise, jobs, most| {
-            let command = vec![program(name).into()];
-            Contender { name, setup, promise, jobs, most, tls: false, command }
-        };
-        let jobs = &["send", "consume", "both", "latency", "loaded"];
-        all.push(contender("shove", "default runtime, 256 tasks", ACK_EACH, jobs, 100_000));
-        all.push(contender("apalis", "default runtime, 64 tasks, polls every 5 ms", ACK_EACH, JOBS, 7_000));
-        all.push(contender("bullmq-rust", "default runtime, 256 tasks", ACK_EACH, JOBS, 10_000));
-    }
+    let mut all = rust().unwrap_or_default();
     let node = folder().join("node");
     let mut install = Command::new("npm");
     install.args(["ci", "--no-audit", "--no-fund", "--loglevel", "error"]);
@@ -38,6 +28,31 @@ pub(crate) fn all() -> Vec<Contender> {
         ));
     }
     all
+}
+
+/// Builds the Rust libraries.
+///
+/// # Errors
+///
+/// The build fails. Cargo's own error is on standard error.
+pub(super) fn rust() -> Outcome<Vec<Contender>> {
+    if !has("shove, apalis, bullmq-rust", &mut build("flota-peers")) {
+        return Err("cannot build benches/peers".into());
+    }
+    let contender = |name, setup, jobs, most| Contender {
+        name,
+        setup,
+        promise: ACK_EACH,
+        jobs,
+        most,
+        tls: false,
+        command: vec![program(name).into()],
+    };
+    Ok(vec![
+        contender("shove", "default runtime, 256 tasks", &["send", "consume", "both", "latency", "loaded"], 100_000),
+        contender("apalis", "default runtime, 64 tasks, polls every 5 ms", JOBS, 7_000),
+        contender("bullmq-rust", "default runtime, 256 tasks", JOBS, 10_000),
+    ])
 }
 
 /// Builds BullMQ's Rust client.

@@ -1,11 +1,11 @@
-//! A result of `fleet` or `crowd` with its aim, as text or JSON.
+//! A comparison with its aim, as text or JSON. The Node, Python and drain benchmarks print the same JSON.
 
 use serde::{Deserialize, Serialize};
 
 use crate::e2e::job::{Outcome, percentiles};
 
 /// One comparison, as medians over the rounds.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Figure {
     /// The name that selects this result in `--rows`.
     pub(crate) row: String,
@@ -42,10 +42,14 @@ pub(crate) enum Unit {
     PerSecond,
     /// Microseconds.
     Micros,
+    /// Elapsed seconds.
+    Seconds,
     /// Seconds of CPU time against elapsed seconds, so the ratio is a share of one core.
     CoreSeconds,
     /// Resident memory.
     Mebibytes,
+    /// Memory per message.
+    Bytes,
     /// Redis commands.
     Commands,
     /// Redis commands against the messages that caused them.
@@ -64,7 +68,7 @@ pub(crate) enum Aim {
 }
 
 /// Prints the column titles for [`Figure::print`].
-pub(super) fn print_header() {
+pub(crate) fn print_header() {
     print_columns("row", ["measurement", "value", "baseline", "ratio", "range", "aim", "met", ""]);
 }
 
@@ -104,7 +108,7 @@ impl Figure {
     /// # Errors
     ///
     /// The result cannot be serialised as JSON.
-    pub(super) fn print(&self, json: bool) -> Outcome<()> {
+    pub(crate) fn print(&self, json: bool) -> Outcome<()> {
         if json {
             println!("{}", serde_json::to_string(self)?);
         } else {
@@ -119,8 +123,10 @@ impl Figure {
         let amount = |amount: f64| match self.unit {
             Unit::PerSecond => format!("{}/s", thousands(amount)),
             Unit::Micros if amount < 100.0 => format!("{amount:.1} µs"),
+            Unit::Micros if amount >= 1e4 => format!("{} ms", thousands(amount / 1e3)),
             Unit::Micros => format!("{} µs", thousands(amount)),
-            Unit::CoreSeconds => format!("{amount:.2} s"),
+            Unit::Seconds | Unit::CoreSeconds => format!("{amount:.2} s"),
+            Unit::Bytes => format!("{} B", thousands(amount)),
             Unit::Mebibytes => format!("{amount:.1} MiB"),
             Unit::Commands => format!("{amount:.1}"),
             Unit::CommandsPerMessage => thousands(amount),

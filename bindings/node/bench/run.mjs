@@ -1,7 +1,8 @@
-// Compares this package with BullMQ: node bench/run.mjs [--rounds 5] [--only TEXT]
+// Compares this package with BullMQ, and prints JSON lines: node bench/run.mjs [--rounds 5] [--millions 1] [--only TEXT] [--quick]
 //
 // Each measurement has a new process and a new server, which share all cores. The libraries take turns to go first.
-// Build the package first, and keep the machine idle.
+// Build the package first, and keep the machine idle. --millions is the number of jobs in the memory row, and --quick uses
+// so few jobs that it only tests the benchmark.
 
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -15,7 +16,9 @@ import { parseArgs } from 'node:util';
 
 /** @typedef {import('./contender.mjs').Workload} Workload */
 
-const { values: { rounds = '5', only = '' } } = parseArgs({ options: { rounds: { type: 'string' }, only: { type: 'string' } } });
+const text = /** @type {const} */ ({ type: 'string' });
+const { values } = parseArgs({ options: { rounds: text, millions: text, only: text, quick: { type: 'boolean' } } });
+const { rounds = '5', millions = '1', only = '', quick } = values;
 const here = fileURLToPath(new URL('.', import.meta.url));
 
 /** The counts are Flota's, and give each measurement about a second. @type {Record<string, Workload>} */
@@ -29,6 +32,7 @@ const WORKLOADS = {
   'Sends in bulks of 1,000': { kind: 'bulk', concurrency: 1, count: 300_000 },
 };
 const BULLMQ_COUNT = 12_000;
+const QUICK_COUNT = 2_000;
 
 /** @param {string} library @param {Workload} workload @param {string} appendonly */
 async function measure(library, workload, appendonly) {
@@ -45,7 +49,7 @@ async function measure(library, workload, appendonly) {
       if (tries === 500) throw new Error('redis-server has not started');
       await setTimeout(10);
     }
-    const command = [join(here, 'contender.mjs'), library, port, JSON.stringify(workload)];
+    const command = [join(here, 'contender.mjs'), library, port, JSON.stringify(quick ? { ...workload, count: QUICK_COUNT } : workload)];
     return JSON.parse(execFileSync(process.execPath, command, { encoding: 'utf8' }));
   } finally {
     server.kill();
@@ -59,8 +63,17 @@ function median(numbers) {
   return numbers.toSorted((a, b) => a - b)[numbers.length >> 1] ?? NaN;
 }
 
+/**
+ * Prints a `Figure` of benches/src/fleet/figure.rs, from one value and one baseline per round.
+ * @param {{ row: string, title: string, unit: string, note?: string }} labels @param {number[]} ours @param {number[]} theirs
+ */
+function report(labels, ours, theirs) {
+  const ratios = ours.map((value, round) => value / (theirs[round] ?? NaN));
+  const range = [Math.min(...ratios), Math.max(...ratios)];
+  console.log(JSON.stringify({ ...labels, value: median(ours), baseline: median(theirs), ratio: median(ratios), range }));
+}
+
 execFileSync('npm', ['ci', '--no-audit', '--no-fund'], { cwd: join(here, '../../../benches/peers/node'), stdio: 'pipe' });
-console.log('| Workload | appendonly | Flota, per second | BullMQ | Ratio | Range |\n| --- | --- | --: | --: | --: | --: |');
 for (const appendonly of ['no', 'yes']) {
   for (const [title, workload] of Object.entries(WORKLOADS).filter(([title]) => `${title} ${appendonly}`.includes(only))) {
     /** @type {[number[], number[]]} */
@@ -70,13 +83,13 @@ for (const appendonly of ['no', 'yes']) {
       async () => theirs.push(await measure('bullmq', { ...workload, count: BULLMQ_COUNT }, appendonly)),
     ];
     for (let round = 0; round < Number(rounds); round++) for (const turn of turns.reverse()) await turn();
-    const ratios = ours.map((rate, round) => rate / (theirs[round] ?? NaN));
-    const rates = [ours, theirs].map((all) => Math.round(median(all)).toLocaleString('en')).join(' | ');
-    const range = `${Math.min(...ratios).toFixed(1)}–${Math.max(...ratios).toFixed(1)}`;
-    console.log(`| ${title} | ${appendonly} | ${rates} | ${median(ratios).toFixed(1)} | ${range} |`);
+    const row = `${workload.track ? 'tracked' : workload.kind}-${workload.concurrency}${appendonly === 'yes' ? '-aof' : ''}`;
+    report({ row, title: `${title} / BullMQ`, unit: 'per_second', note: `appendonly ${appendonly}` }, ours, theirs);
   }
 }
 if ('memory'.includes(only)) {
-  const sizes = await measure('flota', { kind: 'memory', concurrency: 64, count: 10_000_000 }, 'no');
-  console.log(`\nResident MiB after each million jobs: ${sizes.join(', ')}. Last over first: ${(sizes[9] / sizes[0]).toFixed(2)}.`);
+  const count = quick ? QUICK_COUNT : Number(millions) * 1e6;
+  const sizes = await measure('flota', { kind: 'memory', concurrency: 64, count }, 'no');
+  const title = `Memory after ${count.toLocaleString('en')} jobs / after a tenth`;
+  report({ row: 'memory', title, unit: 'mebibytes' }, [sizes[9]], [sizes[0]]);
 }

@@ -1,7 +1,8 @@
 """Runs one workload with one library, and prints its result as JSON: contender.py LIBRARY KIND CONCURRENCY COUNT PORT
 
 All libraries acknowledge a job after its handler, store no result and log nothing per job. All keep their default
-prefetch. The peers use hiredis, and both asynchronous contenders use uvloop. A process imports only one library.
+prefetch, except Dramatiq-256. The peers use hiredis, and both asynchronous contenders use uvloop. A process imports
+only one library.
 """
 
 import asyncio
@@ -137,7 +138,9 @@ async def run_flota_async(url: str, work: Workload) -> None:
                 await done.wait()
 
 
-def run_dramatiq(url: str, work: Workload) -> None:
+def run_dramatiq(url: str, work: Workload, prefetch: int = 0) -> None:
+    # Dramatiq reads this on import, and 0 selects its default.
+    os.environ.update(dramatiq_queue_prefetch=str(prefetch))
     import dramatiq
     from dramatiq.brokers.redis import RedisBroker
 
@@ -201,6 +204,7 @@ LIBRARIES: dict[str, Callable[[str, Workload], None]] = {
     "Flota": run_flota,
     "Flota-async": lambda url, work: uvloop.run(run_flota_async(url, work)),
     "Dramatiq": run_dramatiq,
+    "Dramatiq-256": lambda url, work: run_dramatiq(url, work, prefetch=256),
     "taskiq": lambda url, work: uvloop.run(run_taskiq(url, work)),
     "Celery": run_celery,
 }

@@ -1,4 +1,4 @@
-"""Compares this package with Dramatiq, taskiq and Celery, and prints Markdown.
+"""Compares this package with Dramatiq, taskiq and Celery, and prints JSON lines.
 
 Each measurement has a new process and a new server, which share all cores. The libraries take turns to go first.
 Install a release build of the package and bench/requirements.txt on Linux, and keep the machine idle.
@@ -7,14 +7,12 @@ Install a release build of the package and bench/requirements.txt on Linux, and 
 import argparse
 import contextlib
 import json
-import platform
 import socket
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from importlib.metadata import version
 from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
@@ -33,12 +31,14 @@ class Row(NamedTuple):
 
 
 ROWS = [
-    Row("Jobs on 8 threads", "jobs", 8, {"Flota": 40_000, "Dramatiq": 3000}),
+    Row("Jobs on 8 threads", "jobs", 8, {"Flota": 40_000, "Dramatiq": 3000, "Dramatiq-256": 4000}),
     Row("Async jobs, concurrency 64", "jobs", 64, {"Flota-async": 80_000, "taskiq": 3000}),
     Row("Jobs, one at a time", "jobs", 1, {"Flota": 10_000, "Celery": 1200}),
     Row("Sends, one at a time", "sends", 1, {"Flota": 14_000, "Dramatiq": 5000, "taskiq": 3000, "Celery": 1200}),
 ]
-MEMORY_ROWS = [("Memory on 8 threads", "Flota", 8), ("Memory, async at concurrency 64", "Flota-async", 64)]
+MEMORY_ROWS = [("Memory on 8 threads", "Flota", 8), ("Memory with asyncio", "Flota-async", 64)]
+LABELS = {"Dramatiq-256": "Dramatiq, prefetch 256"}
+QUICK_COUNT = 1000
 
 
 @contextlib.contextmanager
@@ -63,7 +63,7 @@ def server(appendonly: str) -> Iterator[int]:
 
 def unacknowledged(library: str, redis: Any) -> int:
     """Returns the number of jobs that the server holds as waiting or running."""
-    if library == "Dramatiq":
+    if library.startswith("Dramatiq"):
         return int(redis.hlen("dramatiq:default.msgs"))
     if library == "Celery":
         return int(redis.llen("celery") + redis.hlen("unacked"))
@@ -83,58 +83,43 @@ def measure(library: str, kind: str, concurrency: int, count: int, appendonly: s
     return json.loads(output.splitlines()[-1])
 
 
-def take_turns(row: Row, libraries: list[str], rounds: int, appendonly: str) -> dict[str, list[float]]:
-    rates: dict[str, list[float]] = {library: [] for library in libraries}
+def report(ours: list[float], theirs: list[float], **labels: str) -> None:
+    """Prints a `Figure` of benches/src/fleet/figure.rs, from one value and one baseline per round."""
+    ratios = [value / baseline for value, baseline in zip(ours, theirs, strict=True)]
+    medians = {"value": median(ours), "baseline": median(theirs), "ratio": median(ratios)}
+    print(json.dumps({**labels, **medians, "range": [min(ratios), max(ratios)]}), flush=True)
+
+
+def compare(row: Row, rounds: int, appendonly: str, quick: bool) -> None:
+    rates: dict[str, list[float]] = {library: [] for library in row.counts}
     for number in range(rounds):
-        for library in reversed(libraries) if number % 2 else libraries:
-            rates[library].append(measure(library, row.kind, row.concurrency, row.counts[library], appendonly))
-    return rates
-
-
-def compare(rates: dict[str, list[float]]) -> str:
-    """Returns the cells that compare the first library with the fastest other one."""
+        for library in reversed(rates) if number % 2 else rates:
+            count = QUICK_COUNT if quick else row.counts[library]
+            rates[library].append(measure(library, row.kind, row.concurrency, count, appendonly))
     flota, *peers = rates
-    peers.sort(key=lambda peer: median(rates[peer]), reverse=True)
-    ratios = [ours / theirs for ours, theirs in zip(rates[flota], rates[peers[0]], strict=True)]
-    others = "; ".join(f"{peer} {median(rates[peer]):,.0f}" for peer in peers)
-    return f"{median(rates[flota]):,.0f} | {others} | {median(ratios):.1f} | {min(ratios):.1f} to {max(ratios):.1f}"
-
-
-def print_rates(only: str, library: str | None, rounds: int) -> None:
-    rows = [(row, aof) for aof in ("no", "yes") for row in ROWS if only in f"{row.title} {aof}"]
-    if rows and not library:
-        peers = [line.partition("==")[0] for line in (HERE / "requirements.txt").read_text().split()]
-        versions = ", ".join(f"{peer} {version(peer)}" for peer in peers)
-        print(f"Medians of {rounds} rounds on Python {platform.python_version()}, with {versions}.\n")
-        print("| Workload | appendonly | Flota, per second | Peers | Ratio to the fastest | Range |")
-        print("| --- | --- | --: | --- | --: | --: |")
-    for row, aof in rows:
-        if not library:
-            print(f"| {row.title} | {aof} | {compare(take_turns(row, list(row.counts), rounds, aof))} |", flush=True)
-        elif library in row.counts:
-            rate = median(take_turns(row, [library], rounds, aof)[library])
-            print(f"{row.title}, appendonly {aof}: {rate:,.0f} per second", flush=True)
-
-
-def print_memory(only: str, library: str | None, millions: int) -> None:
-    for title, name, concurrency in MEMORY_ROWS:
-        if only in title and library in (None, name):
-            sizes = measure(name, "memory", concurrency, millions * 1_000_000, "no")
-            listed = ", ".join(f"{size:.0f}" for size in sizes)
-            print(f"\n{title}, in resident MiB after each {millions * 100_000:,} jobs: {listed}.")
-            print(f"Last over first: {sizes[-1] / sizes[0]:.2f}.", flush=True)
+    for peer in peers:
+        name = f"{row.kind}-{row.concurrency}-{peer}{'-aof' if appendonly == 'yes' else ''}"
+        title = f"{row.title} / {LABELS.get(peer, peer)}"
+        report(rates[flota], rates[peer], row=name, title=title, unit="per_second", note=f"appendonly {appendonly}")
 
 
 def main() -> None:
-    libraries = sorted({library for row in ROWS for library in row.counts})
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5, help="measurements of each rate (default: 5)")
     parser.add_argument("--only", default="", metavar="TEXT", help="select rows, as in Sends, Memory or 'threads no'")
-    parser.add_argument("--library", choices=libraries, help="measure this library alone")
     parser.add_argument("--millions", type=int, default=1, help="millions of jobs in each memory row (default: 1)")
+    parser.add_argument("--quick", action="store_true", help="use so few jobs that the run only tests the benchmark")
     args = parser.parse_args()
-    print_rates(args.only, args.library, args.rounds)
-    print_memory(args.only, args.library, args.millions)
+    for appendonly in ("no", "yes"):
+        for row in ROWS:
+            if args.only in f"{row.title} {appendonly}":
+                compare(row, args.rounds, appendonly, args.quick)
+    count = QUICK_COUNT if args.quick else args.millions * 1_000_000
+    for what, library, concurrency in MEMORY_ROWS:
+        if args.only in what:
+            sizes = measure(library, "memory", concurrency, count, "no")
+            title = f"{what} after {count:,} jobs / after a tenth"
+            report(sizes[-1:], sizes[:1], row="memory", title=title, unit="mebibytes")
 
 
 if __name__ == "__main__":

@@ -1,0 +1,209 @@
+//! The selected results in `README.md` and `docs/performance.md`.
+
+use self::Source::{Memory, P50, P99, Rate, Row, Widest};
+use super::full::row;
+use super::saved::{Saved, Suite};
+use super::table;
+use crate::e2e::Score;
+use crate::e2e::job::Outcome;
+use crate::fleet::figure::{Figure, Unit, thousands};
+
+/// Where a comparison is in its suite.
+#[derive(Clone, Copy)]
+enum Source {
+    /// The name of a row, and an index among its results.
+    Row(&'static str, usize),
+    /// A workload, the cores and the contender, against the first contender of that workload.
+    Rate(&'static str, &'static str, &'static str),
+    /// Flota's median latency in a workload, against a contender.
+    P50(&'static str, &'static str),
+    /// Flota's 99th percentile against raw, at the load with the highest ratio.
+    P99,
+    /// Flota's memory per message in flight against raw.
+    Memory,
+    /// Flota's rate against raw on the most brokers.
+    Widest,
+}
+
+/// A title of the form `MEASUREMENT / BASELINE`, a suite, and the comparison in it.
+type Pick = (&'static str, &'static str, Source);
+
+/// The language and the other library, the suite, and the comparisons of sending and of handling.
+const LIBRARIES: &[(&str, &str, [Source; 2])] = &[
+    ("Rust, shove", "rust", [Row("send-shove-aof", 0), Row("consume-shove-aof", 0)]),
+    ("Rust, BullMQ", "rust", [Row("send-bullmq-rust-aof", 0), Row("consume-bullmq-rust-aof", 0)]),
+    ("Node, BullMQ", "node", [Row("sends-64-aof", 0), Row("jobs-64-aof", 0)]),
+    ("Python, Celery", "python", [Row("sends-1-Celery-aof", 0), Row("jobs-1-Celery-aof", 0)]),
+    ("Python, Dramatiq", "python", [Row("sends-1-Dramatiq-aof", 0), Row("jobs-8-Dramatiq-256-aof", 0)]),
+];
+
+const ONE_BROKER: &[Pick] = &[
+    ("Send / raw", "e2e", Rate("send, 64 B", "own", "flota")),
+    ("Send, 64 in flight / raw", "e2e", Rate("send, 64 B", "own", "flota-64")),
+    ("Send, client and server on one core / raw", "e2e", Rate("send, 64 B", "one", "flota")),
+    ("Consume and acknowledge / raw", "e2e", Rate("consume, 64 B", "own", "flota")),
+    ("Send and consume at once / raw", "e2e", Rate("send + consume, 64 B", "own", "flota")),
+    ("Send and consume, 64 in flight / raw", "e2e", Rate("send + consume, 64 B", "own", "flota-64")),
+    ("Broadcast to 10 subscribers / raw", "e2e", Rate("broadcast, 64 B", "own", "flota")),
+    ("Calls, 32 callers / raw", "e2e", Rate("call, 64 B, 32 callers", "own", "flota")),
+    ("Median time of a single call / raw", "e2e", P50("call, 64 B, 1 caller", "raw")),
+    ("Median latency at 1,000/s / raw", "e2e", P50("latency, 64 B, 1000/s", "raw")),
+    ("Median latency at 1,000/s / `@imqueue/core`", "peers", P50("latency, 64 B, 1000/s", "imqueue")),
+    ("p99 latency, least favourable load / raw", "e2e", P99),
+    ("Memory per message in flight / raw", "e2e", Memory),
+    ("Send and consume over TLS / plaintext", "tls", Row("both-64-own", 0)),
+    ("Send and consume over TLS, 1 KiB / plaintext", "tls", Row("both-1024-own", 0)),
+];
+
+const NATS: &[Pick] = &[
+    ("Sends / NATS", "nats", Rate("send, 64 B, file", "own", "flota")),
+    ("Sends, 1 KiB / NATS", "nats", Rate("send, 1 KiB, file", "own", "flota")),
+    ("Jobs / NATS", "nats", Rate("consume, 64 B, file", "own", "flota")),
+];
+
+const FLEETS: &[Pick] = &[
+    ("Send, 8 capped brokers / one broker", "fleet", Row("equal-send", 2)),
+    ("200 workers, 8 capped brokers / one broker", "crowd", Row("capped", 0)),
+    ("Send, unequal capped brokers / their sum", "fleet", Row("mixed-send", 0)),
+    ("Send, a fourth broker answers 50 ms late / three brokers", "fleet", Row("late-send", 0)),
+    ("Send, waiting for a local replica / plain sends", "fleet", Row("replicas", 0)),
+    ("Send and consume, 64 brokers, 16,384 in flight / raw", "scale", Widest),
+    ("Client CPU per message, 64 brokers, 256 in flight / raw", "fleet", Row("cpu-64", 0)),
+];
+
+const CHANGES: &[Pick] = &[
+    ("Time until clients use a new broker with [`--bootstrap`](bootstrap.md), p99", "bootstrap", Row("join-64", 0)),
+    ("Time to drain 300,000 job records", "drain", Row("records", 0)),
+    ("Time to drain 300,000 scheduled messages", "drain", Row("scheduled", 0)),
+];
+
+const WORKERS: &[Pick] = &[
+    ("Redis commands per message, 500 workers", "crowd", Row("topic-500", 0)),
+    ("Redis commands per message, 50 workers, 16 partitions on 16 brokers", "crowd", Row("partitions-50", 1)),
+    ("Commands per second and broker from an idle worker", "crowd", Row("idle-60", 0)),
+    ("Commands per second and broker from an idle responder", "crowd", Row("idle-60", 3)),
+    ("CPU use of the busiest broker, 2,000 idle workers", "crowd", Row("cpu", 0)),
+];
+
+const CONTROLS: &[Pick] = &[
+    ("A [shared rate](limits.md) that is reached / that rate", "controls", Row("binding-2000", 0)),
+    ("A limit that is not reached, 4 handlers / no limit", "controls", Row("loose-4", 2)),
+    ("[Fairness](tenants.md), 100 tenants / no fairness", "controls", Row("fair-1", 1)),
+    ("Fairness, 100,000 tenants, 4 handlers / no fairness", "controls", Row("fair-4", 2)),
+    ("Sorting 100,000 jobs by tenant / consuming them", "controls", Row("fair-sort", 0)),
+    ("A small tenant's p99 behind a million jobs / no backlog", "controls", Row("fair-latency", 0)),
+    ("[Tracked jobs](job-status.md), 256 empty handlers / bullmq-rust", "controls", Row("tracked", 0)),
+];
+
+const HTTP: &[Pick] = &[
+    ("`gateway`, concurrency 1 / bare server", "http", Row("gateway-1", 0)),
+    ("`gateway`, concurrency 64 / bare server", "http", Row("gateway-64", 0)),
+    ("`consume --post`, concurrency 1 / bare client", "http", Row("post-1", 0)),
+    ("`consume --post`, concurrency 64 / bare client", "http", Row("post-64", 0)),
+];
+
+/// The table in `README.md`.
+///
+/// # Errors
+///
+/// A recorded run lacks a result.
+pub(super) fn readme(saved: &Saved) -> Outcome<String> {
+    let cell = |figure: &Figure| format!("{} ({:.1}×)", value(figure), figure.ratio);
+    let mut rows = Vec::new();
+    for &(title, suite, sources) in LIBRARIES {
+        if let [sends, jobs] = &pick(saved, &sources.map(|source| (title, suite, source)))?[..] {
+            rows.push([title.into(), cell(sends), cell(jobs)]);
+        }
+    }
+    Ok(table(["Language, other library", ">Sending", ">Handling"], rows))
+}
+
+/// The generated parts of `docs/performance.md`, by the name of their markers.
+///
+/// # Errors
+///
+/// A recorded run lacks a result.
+pub(super) fn tables(saved: &Saved) -> Outcome<Vec<(&'static str, String)>> {
+    let persistent = |suite| saved[suite].figures.iter().filter(|figure| figure.row.ends_with("-aof")).cloned();
+    Ok(vec![
+        ("origin", saved.origin()),
+        ("one-broker", comparisons(pick(saved, ONE_BROKER)?)),
+        ("rust", comparisons(persistent("rust").chain(pick(saved, NATS)?))),
+        ("node", comparisons(persistent("node"))),
+        ("python", comparisons(persistent("python"))),
+        ("fleets", comparisons(pick(saved, FLEETS)?)),
+        ("changes", values(&pick(saved, CHANGES)?)),
+        ("workers", values(&pick(saved, WORKERS)?)),
+        ("controls", comparisons(pick(saved, CONTROLS)?)),
+        ("http", comparisons(pick(saved, HTTP)?)),
+    ])
+}
+
+fn pick(saved: &Saved, picks: &[Pick]) -> Outcome<Vec<Figure>> {
+    let mut figures = Vec::new();
+    for &(title, suite, source) in picks {
+        let found = saved.find(suite, title, |suite| source.find(suite))?;
+        figures.extend(found.map(|figure| Figure { title: title.into(), ..figure }));
+    }
+    Ok(figures)
+}
+
+/// A ratio is bold if Flota does worse than the baseline.
+fn comparisons(figures: impl IntoIterator<Item = Figure>) -> String {
+    let line = |figure: Figure| {
+        let (title, baseline) = figure.title.split_once(" / ").unwrap_or((&figure.title, ""));
+        let is_worse = if figure.unit == Unit::PerSecond { figure.ratio < 0.995 } else { figure.ratio > 1.005 };
+        let bold = if is_worse { "**" } else { "" };
+        let decimals = if figure.ratio < 2.0 { 2 } else { 1 };
+        [title.into(), value(&figure), format!("{bold}{:.decimals$}{bold} × {baseline}", figure.ratio)]
+    };
+    table(["Measurement", ">Flota", "Comparison"], figures.into_iter().map(line))
+}
+
+fn values(figures: &[Figure]) -> String {
+    table(["Measurement", ">Flota"], figures.iter().map(|figure| [figure.title.clone(), value(figure)]))
+}
+
+/// The measured quantity. A rate has three significant digits.
+fn value(figure: &Figure) -> String {
+    let [_, value, _, ratio, ..] = figure.cells();
+    match figure.unit {
+        Unit::PerSecond => {
+            let step = 10u64.pow((figure.value as u64).max(100).ilog10() - 2) as f64;
+            format!("{}/s", thousands((figure.value / step).round() * step))
+        }
+        Unit::CoreSeconds | Unit::CommandsPerMessage | Unit::CommandsPerWorker => ratio,
+        _ => value,
+    }
+}
+
+impl Source {
+    fn find(self, suite: &Suite) -> Option<Figure> {
+        let score = |workload: &str, cores: &str, who: &str| {
+            suite.scores.iter().find(|score| row(score) == workload && score.cores == cores && score.contender == who)
+        };
+        let figure = |unit, value, baseline| Figure::new(String::new(), unit, None, &[(value, baseline)]);
+        let against = |workload: &str, other, unit, of: fn(&Score) -> f64| {
+            Some(figure(unit, of(score(workload, "own", "flota")?), of(score(workload, "own", other)?)))
+        };
+        match self {
+            Row(name, index) => suite.figures.iter().filter(|figure| figure.row == name).nth(index).cloned(),
+            Rate(workload, cores, who) => {
+                let ours = score(workload, cores, who)?;
+                Some(figure(Unit::PerSecond, ours.per_second, ours.per_second / ours.ratio))
+            }
+            P50(workload, other) => {
+                let value = score(workload, "own", "flota")?.latency[0];
+                Some(Figure { value, ..against(workload, other, Unit::Micros, |score| score.latency_ratio)? })
+            }
+            P99 => (suite.scores.iter().filter(|score| matches!(&*score.what, "latency" | "loaded")))
+                .filter_map(|score| against(&row(score), "raw", Unit::Micros, |score| score.latency[1]))
+                .max_by(|one, other| one.ratio.total_cmp(&other.ratio)),
+            Memory => against("hold, 64 B", "raw", Unit::Bytes, |score| score.bytes / 10_000.0),
+            Widest => {
+                let rate = |who| Some(suite.fleets.iter().rfind(|fleet| fleet.label().starts_with(who))?.per_second);
+                Some(figure(Unit::PerSecond, rate("flota")?, rate("raw")?))
+            }
+        }
+    }
+}

@@ -103,7 +103,7 @@ def test_a_field_that_a_later_deploy_adds_is_ignored(fleet):
     [
         (None, pickle.dumps(ORDER), "not UTF-8"),
         (None, pickle.dumps(1, 0), "not JSON"),
-        (None, b"", "not JSON"),
+        (None, b"", "not JSON: it is empty"),
         (None, b"[" * 1_000_000, "not JSON"),
         (Order, b'{"id": "seven"}', "$.id"),
         (list[int], b'["7"]', "$[0]"),

@@ -118,4 +118,4 @@ def _load(text: str) -> Any:
     try:
         return json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise Reject(f"the body is not JSON: {error}") from None
+        raise Reject(f"the body is not JSON: {error if text.strip() else 'it is empty'}") from None

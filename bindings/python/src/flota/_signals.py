@@ -1,5 +1,6 @@
 """Stops a worker on SIGTERM or Ctrl-C."""
 
+import logging
 import os
 import signal
 import threading
@@ -43,6 +44,7 @@ class _Handler:
             for worker in self._workers:
                 worker.give_up(SecondSignal(128 + number))
             if self._workers:
+                logging.getLogger("asyncio").addFilter(_is_not_second_signal)
                 raise SecondSignal(128 + number)
             signal.raise_signal(number)
 
@@ -86,6 +88,11 @@ def stop_on_signal(worker: Stoppable) -> Iterator[None]:
 
 def is_handled_by_application() -> bool:
     return callable(signal.getsignal(signal.SIGTERM)) and not _is_ours(signal.SIGTERM)
+
+
+def _is_not_second_signal(record: logging.LogRecord) -> bool:
+    """The exception can land in any task, which asyncio then reports as failed."""
+    return not (record.exc_info and isinstance(record.exc_info[1], SecondSignal))
 
 
 def _is_ours(number: int) -> bool:

@@ -101,6 +101,8 @@ class Client:
     def begin_exit(self) -> None:
         self.is_exiting = True
         self.background.freeze()
+        for _, dispatcher in self._closed_loops():
+            dispatcher.stop_handlers("its event loop has closed")
         self.background.queue.begin_exit()
 
     def finish_exit(self) -> list[str]:
@@ -133,13 +135,17 @@ class Client:
         self._closed.set(self._close_result)
 
     def _sweep(self) -> None:
-        """Takes the results of sends that have outlived their loop, and then frees its queue."""
-        for reference, dispatcher in self._loops.copy().items():
-            if ((loop := reference()) is None or loop.is_closed()) and not self.is_exiting:
+        """Releases the jobs of each closed loop, takes the results of its sends, and then frees its queue."""
+        for reference, dispatcher in self._closed_loops():
+            if not self.is_exiting:
+                dispatcher.stop_handlers("its event loop has closed")
                 dispatcher.queue.flush()
                 dispatcher.receive()
                 if dispatcher.is_idle:
                     self._loops.pop(reference, None)
+
+    def _closed_loops(self) -> list[tuple[weakref.ref[asyncio.AbstractEventLoop], LoopDispatcher]]:
+        return [(key, it) for key, it in self._loops.copy().items() if (loop := key()) is None or loop.is_closed()]
 
 
 def _receive_all(dispatcher: Dispatcher, after_each: Callable[[], None]) -> None:

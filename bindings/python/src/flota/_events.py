@@ -88,8 +88,7 @@ class Dispatcher:
                 return False
             batch = self.queue.take()
         if batch is None:
-            for interrupt in list(self.interrupts.values()):
-                interrupt("stopped", "the client has closed, and the grace period is over")
+            self.stop_handlers("the client has closed, and the grace period is over")
             for token in list(self._pending):
                 if callback := self._pending.pop(token, None):
                     callback(CLOSED)
@@ -100,6 +99,10 @@ class Dispatcher:
             except Exception as error:
                 log(logging.ERROR, "internal", "cannot dispatch an event", error)
         return True
+
+    def stop_handlers(self, reason: str) -> None:
+        for interrupt in list(self.interrupts.values()):
+            interrupt("stopped", reason)
 
     def freeze(self) -> None:
         """Leaves further events in the queue, where the bridge counts the failed sends among them."""

@@ -79,11 +79,12 @@ def is_async(function: Callable[..., object]) -> bool:
 class Call:
     """One call of a handler."""
 
-    __slots__ = ("_dispatcher", "_event", "_snooze", "_source", "aborted", "task")
+    __slots__ = ("_dispatcher", "_event", "_has_task_started", "_snooze", "_source", "aborted", "task")
 
     def __init__(self, dispatcher: Dispatcher, source: Source, event: Event) -> None:
         self._dispatcher, self._source, self._event = dispatcher, source, event
         self._snooze: float | None = None
+        self._has_task_started = False
         self.aborted: Aborted | None = None
         self.task: asyncio.Task[None] | None = None
         dispatcher.interrupts[event[1]] = self._interrupt
@@ -100,6 +101,7 @@ class Call:
 
     async def arun(self, function: Callable[[Any], Any]) -> None:
         _, token, value, body = self._event
+        self._has_task_started = True
         try:
             if self._dispatcher.queue.begin(token):
                 self._succeed(await function(self._source.decode(self, value[1], body)))
@@ -110,7 +112,7 @@ class Call:
             if isinstance(error, (KeyboardInterrupt, SecondSignal)):
                 raise
         finally:
-            del self._dispatcher.interrupts[token]
+            self._dispatcher.interrupts.pop(token, None)
             self.task = None
         self._dispatcher.flush()
 
@@ -124,6 +126,10 @@ class Call:
         self._snooze = seconds
 
     def _interrupt(self, code: str, message: str) -> None:
+        if self.task is not None and (not self._has_task_started or self.task.get_loop().is_closed()):
+            # The task will report no outcome.
+            self._dispatcher.interrupts.pop(self._event[1], None)
+            self._release()
         if self.aborted is not None and self.aborted.code == code:
             return
         self.aborted = Aborted(code, message)
@@ -160,8 +166,15 @@ class Call:
         reason = f"{summary}\n{details}" if details and self._source.has_jobs else summary
         if isinstance(verdict, Reject):
             queue.reject(token, reason)
+        elif verdict is None and self.aborted and self.aborted.code == "stopped":
+            self._release()
         else:
             queue.retry(token, reason, getattr(verdict, "after", None))
+
+    def _release(self) -> None:
+        """Has the message delivered again without using an attempt. The loop may get no further turn to flush."""
+        self._dispatcher.queue.snooze(self._event[1], 0)
+        self._dispatcher.queue.flush()
 
     def _log(self, level: int, code: str, predicate: str, error: BaseException | None = None) -> None:
         details = self._event[2][1]

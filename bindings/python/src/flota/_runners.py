@@ -9,9 +9,10 @@ from typing import Any
 
 from ._client import Client, handling
 from ._errors import FlotaError, checked
-from ._events import CLOSED, HANDLE, REJECTED, Event
+from ._events import CLOSED, HANDLE, REJECTED, Dispatcher, Event
 from ._handlers import Call, Source, is_async
 from ._log import log
+from ._loops import Sentinel
 from ._native import Refused
 from ._promise import Promise
 from ._threads import Threads
@@ -32,6 +33,9 @@ class Runners:
         self._tokens: dict[Client, list[int]] = {}
         self._ended: list[Event] = []
         self._stopping: set[Client] = set()
+        self._loop_dispatchers: set[Dispatcher] = set()
+        self._sentinel: Sentinel | None = None
+        self.is_claimed = False
         self.is_stopping = False
         # Free from the end of `start` until the first `stop`.
         self._may_stop = threading.Lock()
@@ -51,6 +55,21 @@ class Runners:
         self._may_stop.release()
         if self.is_stopping or self._error:
             self.stop()
+
+    def watch_loop(self) -> None:
+        """Keeps the end of the application's loop from counting as a failure of the running handlers."""
+
+        def on_cancel() -> None:
+            for dispatcher in self._loop_dispatchers:
+                dispatcher.stop_handlers("its event loop is ending")
+
+        if self._loop_dispatchers:
+            self._sentinel = Sentinel(self.stopped.await_(), on_cancel)
+
+    async def await_stopped(self) -> None:
+        await self.stopped.await_()
+        if self._sentinel and not self._sentinel.done():
+            await asyncio.wait([self._sentinel])
 
     def stop(self) -> None:
         """Does not wait. The background thread sets `stopped`, even if a handler blocks its loop."""
@@ -88,6 +107,7 @@ class Runners:
         if is_async(function):
             loop, context = asyncio.get_running_loop(), contextvars.copy_context()
             dispatcher = client.dispatcher_of(loop)
+            self._loop_dispatchers.add(dispatcher)
         else:
             concurrency = concurrency or DEFAULT_THREADS
             context = contextvars.Context()

@@ -10,7 +10,7 @@ import logging
 import os
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from ._arguments import describe
@@ -18,6 +18,7 @@ from ._errors import FlotaError, invalid
 from ._gevent import has_green_threads
 from ._handlers import is_async, sources_of, unwrap
 from ._log import log
+from ._loops import DaemonExecutor
 from ._promise import Promise
 from ._runners import Handler, Runners
 from ._signals import is_handled_by_application, stop_on_signal
@@ -42,13 +43,12 @@ class Worker:
                 raise invalid(f"{source.title} has two handlers, which would split its work; give each its own topic")
         self._handlers = list(found.values())
         self._runners: dict[int, Runners] = {}
-        self._is_stop_wanted = False
         self._loop_thread: threading.Thread | None = None
 
     def run(self) -> None:
         """Runs until SIGTERM, Ctrl-C, `stop` or the close of the fleet. A second signal does not wait for handlers."""
         runners = self._prepare()
-        with stop_on_signal(runners):
+        with self._ending(runners), stop_on_signal(runners):
             try:
                 self._start(runners)
                 runners.stopped.wait()
@@ -59,55 +59,74 @@ class Worker:
     async def arun(self) -> None:
         """Like `run`, and also stops when cancelled. It leaves the signals to a server that handles SIGTERM."""
         runners = self._prepare()
-        with contextlib.nullcontext() if is_handled_by_application() else stop_on_signal(runners):
+        with (
+            self._ending(runners),
+            contextlib.nullcontext() if is_handled_by_application() else stop_on_signal(runners),
+        ):
             runners.start()
+            runners.watch_loop()
             try:
-                await runners.stopped.await_()
+                await runners.await_stopped()
             except asyncio.CancelledError:
                 await _stop_despite_cancellation(runners)
                 raise
         runners.check()
 
     def stop(self) -> None:
-        """Asks the worker to take no more jobs, and returns at once. Running handlers have their `grace` period."""
-        self._is_stop_wanted = True
-        if runners := self._runners.get(os.getpid()):
-            runners.stop()
+        """Asks the worker to take no more jobs, and returns at once. Running handlers have their `grace` period.
+
+        If the worker is not running, this stops its next run, so a `stop` can overtake a `run` on another thread.
+        """
+        self._current().stop()
 
     def __enter__(self) -> Worker:
         self._start(self._prepare())
         return self
 
     def __exit__(self, *_: object) -> None:
-        if runners := self._runners.get(os.getpid()):
-            runners.stop()
-            self._finish(runners)
+        if (runners := self._current()).is_claimed:
+            with self._ending(runners):
+                runners.stop()
+                self._finish(runners)
 
     async def __aenter__(self) -> Worker:
         runners = self._prepare()
         runners.start()
         runners.check()
+        runners.watch_loop()
         return self
 
     async def __aexit__(self, kind: object, *_: object) -> None:
-        if runners := self._runners.get(os.getpid()):
-            if kind is asyncio.CancelledError:
-                await _stop_despite_cancellation(runners)
-            runners.stop()
-            await runners.stopped.await_()
-            runners.check()
+        if (runners := self._current()).is_claimed:
+            with self._ending(runners):
+                if kind is asyncio.CancelledError:
+                    await _stop_despite_cancellation(runners)
+                runners.stop()
+                await runners.await_stopped()
+                runners.check()
+
+    def _current(self) -> Runners:
+        """Returns the run of this process that is in progress, or else the next one."""
+        return self._runners.setdefault(os.getpid(), Runners(self._handlers))
 
     def _prepare(self) -> Runners:
-        previous = self._runners.get(os.getpid())
-        if previous and not previous.is_stopping:
-            raise invalid("this worker is running already")
         if self._has_async() and has_green_threads():
             raise invalid("async def handlers cannot run under gevent; use def, which runs on a greenlet")
-        runners = self._runners[os.getpid()] = Runners(self._handlers)
-        # `stop` can overtake a `run` on a new thread.
-        if self._is_stop_wanted and not previous:
-            runners.stop()
+        if (runners := self._current()).is_claimed:
+            if not runners.is_stopping:
+                raise invalid("this worker is running already")
+            runners = self._runners[os.getpid()] = Runners(self._handlers)
+        runners.is_claimed = True
         return runners
+
+    @contextlib.contextmanager
+    def _ending(self, runners: Runners) -> Iterator[None]:
+        """After this block, a `stop` is meant for the next run."""
+        try:
+            yield
+        finally:
+            if self._current() is runners and runners.is_stopping:
+                del self._runners[os.getpid()]
 
     def _has_async(self) -> bool:
         return any(is_async(function) for _, function in self._handlers)
@@ -128,14 +147,13 @@ class Worker:
         if self._loop_thread:
             self._loop_thread.join(2 * CLEANUP_SECONDS)
             if self._loop_thread.is_alive():
-                message = (
-                    "an async handler has not ended; if it uses `to_thread`, Python waits for that before it exits"
-                )
+                message = "an async handler or its `to_thread` call has not ended, and the exit will not wait for it"
                 log(logging.WARNING, "consumer_stuck", message)
         runners.check()
 
 
 async def _serve(runners: Runners, started: Promise[None]) -> None:
+    asyncio.get_running_loop().set_default_executor(DaemonExecutor(thread_name_prefix="flota-loop"))
     runners.start()
     started.set(None)
     try:
@@ -153,7 +171,7 @@ async def _stop_despite_cancellation(runners: Runners) -> None:
     with anyio.CancelScope(shield=True) if anyio else contextlib.nullcontext():
         while not runners.stopped.is_set:
             with contextlib.suppress(asyncio.CancelledError):
-                await runners.stopped.await_()
+                await runners.await_stopped()
 
 
 def _read(handler: Callable[[Any], object]) -> list[Handler]:

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import test, { after } from 'node:test';
@@ -69,3 +69,16 @@ test("the README's worker handles its message", async (t) => {
   child.kill();
   assert.equal(await child.ended(), 0);
 });
+
+// The other pages have fragments, which use `fleet` and `handle`.
+for (const page of readdirSync(`${PACKAGE}/../../docs`).filter((name) => name.endsWith('.md') && name !== 'node.md')) {
+  for (const code of examplesOf(`../../docs/${page}`) ?? []) {
+    test(`the example of ${page} runs`, async (t) => {
+      const source = encodeURIComponent(`export default async (fleet, handle) => {${code}}`);
+      const { default: example } = await import(`data:text/javascript,${source}`);
+      const fleet = start(t);
+      await example(fleet, () => 'handled');
+      assert.deepEqual(fleet.logged.filter(({ code }) => code === 'handler_failed'), []);
+    });
+  }
+}

@@ -121,3 +121,20 @@ def test_the_command_shows_a_traceback_but_keeps_it_out_of_tables(fleet, flota_b
             assert "\\n" not in command(*table)
     assert "\n               raise KeyError(job.data)\n" in command("dlq", "show", "t", id)
     assert json.loads(command("dlq", "list", "t", "--json"))["reason"] == dead.status(id).error
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        pytest.param(source, id=page.name)
+        for page in sorted((Path(__file__).parents[3] / "docs").glob("*.md"))
+        if page.name != "python.md"
+        for source in re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL)
+    ],
+)
+def test_the_fragments_on_other_pages_run(fleet, logged, source):
+    names = {"flota": flota, "fleet": fleet, "handle": lambda job: "handled"}
+    exec(source, names)
+    with names.get("worker", fleet):
+        fleet.ready()
+    assert not logged("handler_failed")

@@ -71,7 +71,6 @@ choose() {
       full='--rounds 3' short='--rounds 1 --seconds 0.5 --workers 3' ;;
     http) program+=(--flota "$FLOTA_BIN") full='--rounds 7' short='--rounds 1 --seconds 0.2' ;;
     bootstrap) program+=(--flota "$FLOTA_BIN") always='--rows join,follow-64,send' ;;
-    # docs/performance.md names the larger size.
     drain) program=(python3 deploy/bench/drain.py) always='--runs 1' full='--sizes 30000 300000' short='--sizes 500 5000' ;;
   esac
   [[ $mode != trial ]] || full=$short

@@ -38,7 +38,8 @@ def main() -> None:
         runs = [[measure(kind, size) for size in args.sizes] for _ in range(args.runs)]
         small, large = (statistics.median(times) for times in zip(*runs, strict=True))
         ratios = [larger / smaller for smaller, larger in runs]
-        labels = {"row": kind, "title": f"{args.sizes[1]:,} {name} / {args.sizes[0]:,}", "unit": "seconds"}
+        title = f"Time to drain {args.sizes[1]:,} {name} / {args.sizes[0]:,}"
+        labels = {"row": kind, "title": title, "unit": "seconds"}
         medians = {"value": large, "baseline": small, "ratio": statistics.median(ratios)}
         print(json.dumps({**labels, **medians, "range": [min(ratios), max(ratios)]}), flush=True)
 

@@ -71,11 +71,8 @@ const FLEETS: &[Pick] = &[
     ("Client CPU per message, 64 brokers, 256 in flight / raw", "fleet", Row("cpu-64", 0)),
 ];
 
-const CHANGES: &[Pick] = &[
-    ("Time until clients use a new broker with [`--bootstrap`](bootstrap.md), p99", "bootstrap", Row("join-64", 0)),
-    ("Time to drain 300,000 job records", "drain", Row("records", 0)),
-    ("Time to drain 300,000 scheduled messages", "drain", Row("scheduled", 0)),
-];
+const JOINS: &[Pick] =
+    &[("Time until clients use a new broker with [`--bootstrap`](bootstrap.md), p99", "bootstrap", Row("join-64", 0))];
 
 const WORKERS: &[Pick] = &[
     ("Redis commands per message, 500 workers", "crowd", Row("topic-500", 0)),
@@ -132,7 +129,7 @@ pub(super) fn tables(saved: &Saved) -> Outcome<Vec<(&'static str, String)>> {
         ("node", comparisons(persistent("node"))),
         ("python", comparisons(persistent("python"))),
         ("fleets", comparisons(pick(saved, FLEETS)?)),
-        ("changes", values(&pick(saved, CHANGES)?)),
+        ("changes", values(&[pick(saved, JOINS)?, saved["drain"].figures.clone()].concat())),
         ("workers", values(&pick(saved, WORKERS)?)),
         ("controls", comparisons(pick(saved, CONTROLS)?)),
         ("http", comparisons(pick(saved, HTTP)?)),
@@ -151,7 +148,7 @@ fn pick(saved: &Saved, picks: &[Pick]) -> Outcome<Vec<Figure>> {
 /// A ratio is bold if Flota does worse than the baseline.
 fn comparisons(figures: impl IntoIterator<Item = Figure>) -> String {
     let line = |figure: Figure| {
-        let (title, baseline) = figure.title.split_once(" / ").unwrap_or((&figure.title, ""));
+        let (title, baseline) = split_title(&figure);
         let is_worse = if figure.unit == Unit::PerSecond { figure.ratio < 0.995 } else { figure.ratio > 1.005 };
         let bold = if is_worse { "**" } else { "" };
         let decimals = if figure.ratio < 2.0 { 2 } else { 1 };
@@ -161,7 +158,12 @@ fn comparisons(figures: impl IntoIterator<Item = Figure>) -> String {
 }
 
 fn values(figures: &[Figure]) -> String {
-    table(["Measurement", ">Flota"], figures.iter().map(|figure| [figure.title.clone(), value(figure)]))
+    table(["Measurement", ">Flota"], figures.iter().map(|figure| [split_title(figure).0.into(), value(figure)]))
+}
+
+/// The names of the measurement and of its baseline.
+fn split_title(figure: &Figure) -> (&str, &str) {
+    figure.title.split_once(" / ").unwrap_or((&figure.title, ""))
 }
 
 /// The measured quantity. A rate has three significant digits.

@@ -73,7 +73,7 @@ pub(crate) fn print_header() {
 }
 
 fn print_columns(row: &str, [title, value, baseline, ratio, range, aim, met, note]: [&str; 8]) {
-    let line = format!("{row:<15}{title:<64}{value:>11}{baseline:>13}{ratio:>8}{range:>11}  {aim:<8}{met:<5}{note}");
+    let line = format!("{row:<24}{title:<64}{value:>11}{baseline:>13}{ratio:>8}{range:>11}  {aim:<8}{met:<5}{note}");
     println!("{}", line.trim_end());
 }
 

@@ -35,7 +35,8 @@ RUN if ! command -v openssl >/dev/null || [ ! -s /etc/ssl/certs/ca-certificates.
 COPY --from=binary /flota /usr/local/bin/flota
 COPY deploy/entrypoint.sh /usr/local/lib/flota/
 COPY deploy/entrypoint/ /usr/local/lib/flota/entrypoint/
-COPY LICENSE-APACHE LICENSE-MIT /usr/local/share/doc/flota/
+# RELEASING.md adds the third-party notices to an image that will be published.
+COPY LICENSE-* /usr/local/share/doc/flota/
 # The modes must not depend on the checkout's umask. Group 0 is for platforms that assign another user id.
 # The last command fails the build if flota needs a newer glibc.
 RUN chmod -R a+rX /usr/local/lib/flota /usr/local/share/doc/flota \

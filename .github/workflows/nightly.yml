@@ -27,7 +27,7 @@ jobs:
           - fuzz
           - sweep
           - seeds apps
-          - node-install python-install package platforms msrv deny
+          - release git-install platforms msrv deny
     steps:
       - uses: actions/checkout@v5
         with:

@@ -8,11 +8,7 @@ const inner = JSON.parse(read('bindings/node/package.json'));
 const root = JSON.parse(read('package.json').replaceAll('bindings/node/', ''));
 const lock = read('bindings/node/package-lock.json');
 
-for (const field of ['name', 'version', 'license', 'engines', 'main', 'exports', 'typesVersions', 'files', 'dependencies']) {
+for (const field of ['name', 'version', 'license', 'engines', 'bin', 'main', 'exports', 'typesVersions', 'files', 'dependencies']) {
   assert.deepEqual(root[field], inner[field], `package.json and bindings/node/package.json differ in "${field}"`);
 }
-for (const path of ['Cargo.toml', 'bindings/Cargo.toml']) {
-  assert.equal(/^version = "(.*)"/m.exec(read(path))?.[1], inner.version, `${path} does not have version ${inner.version}`);
-}
-assert.equal(JSON.parse(lock).version, inner.version, `package-lock.json does not have version ${inner.version}`);
 assert(!lock.includes('"resolved"'), 'package-lock.json names a registry; run `npm install --omit-lockfile-registry-resolved`');

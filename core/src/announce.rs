@@ -55,7 +55,6 @@ mod json;
 mod keys;
 mod signature;
 
-pub(crate) use self::json::Escaped;
 pub use self::keys::{KeyError, Keys};
 pub use self::signature::{SIGNATURE_WINDOW, Signature};
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! A pull parser for the flat JSON objects that the core reads without `std`: call envelopes and Java headers.
+//! JSON without `std`: a pull parser for flat objects, such as call envelopes and Java headers, and string escaping.
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::fmt::{self, Write};
 
 /// The unread rest of a JSON text.
 pub(crate) struct Json<'a>(&'a str);
@@ -56,7 +57,7 @@ impl<'a> Json<'a> {
         self.take('"')?;
         let mut text = String::new();
         loop {
-            let at = self.0.find(['"', '\\'])?;
+            let at = find_byte(self.0, |byte| matches!(byte, b'"' | b'\\'))?;
             let (plain, rest) = self.0.split_at(at);
             text.push_str(plain);
             if let Some(rest) = rest.strip_prefix('"') {
@@ -155,4 +156,43 @@ pub(crate) fn members(json: &[u8]) -> Option<Vec<(String, String)>> {
         }
     }
     json.end().then_some(members)
+}
+
+/// Writes the contents of a JSON string, escaping only the characters that JSON requires.
+pub(crate) struct Escaped<'a, W>(pub(crate) &'a mut W);
+
+impl<W: Write> Write for Escaped<'_, W> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        let mut rest = text;
+        while let Some(at) = find_byte(rest, |byte| matches!(byte, b'"' | b'\\' | ..b' ')) {
+            self.0.write_str(&rest[..at])?;
+            self.write_char(rest.as_bytes()[at].into())?;
+            rest = &rest[at + 1..];
+        }
+        self.0.write_str(rest)
+    }
+
+    fn write_char(&mut self, c: char) -> fmt::Result {
+        let out = &mut *self.0;
+        match c {
+            '"' => out.write_str("\\\""),
+            '\\' => out.write_str("\\\\"),
+            '\n' => out.write_str("\\n"),
+            '\r' => out.write_str("\\r"),
+            '\t' => out.write_str("\\t"),
+            '\u{8}' => out.write_str("\\b"),
+            '\u{c}' => out.write_str("\\f"),
+            '\0'..='\u{1f}' => write!(out, "\\u{:04x}", u32::from(c)),
+            _ => out.write_char(c),
+        }
+    }
+}
+
+/// The index of the first wanted byte. Whole chunks are tested without a branch, so that the compiler can use SIMD.
+fn find_byte(text: &str, is_wanted: impl Fn(u8) -> bool) -> Option<usize> {
+    const CHUNK: usize = 16;
+    let (chunks, _) = text.as_bytes().as_chunks::<CHUNK>();
+    let lacks = |chunk: &&[u8; CHUNK]| !chunk.iter().fold(false, |found, byte| found | is_wanted(*byte));
+    let start = chunks.iter().take_while(lacks).count() * CHUNK;
+    text.bytes().skip(start).position(&is_wanted).map(|at| start + at)
 }

@@ -5,6 +5,7 @@
 use core::fmt::{Result, Write};
 
 use super::{Announcement, InvalidDatagram, Status, Transport};
+use crate::json::Escaped;
 
 impl Announcement<'_> {
     /// Writes the announcement as one JSON object, without white space or a newline.
@@ -46,29 +47,5 @@ impl InvalidDatagram {
     /// Writing to `out` failed.
     pub fn write_json(self, out: &mut impl Write) -> Result {
         write!(out, r#"{{"reject":"{self}"}}"#)
-    }
-}
-
-/// Writes the contents of a JSON string, escaping only the characters that JSON requires.
-pub(crate) struct Escaped<'a, W>(pub(crate) &'a mut W);
-
-impl<W: Write> Write for Escaped<'_, W> {
-    fn write_str(&mut self, text: &str) -> Result {
-        text.chars().try_for_each(|c| self.write_char(c))
-    }
-
-    fn write_char(&mut self, c: char) -> Result {
-        let out = &mut *self.0;
-        match c {
-            '"' => out.write_str("\\\""),
-            '\\' => out.write_str("\\\\"),
-            '\n' => out.write_str("\\n"),
-            '\r' => out.write_str("\\r"),
-            '\t' => out.write_str("\\t"),
-            '\u{8}' => out.write_str("\\b"),
-            '\u{c}' => out.write_str("\\f"),
-            '\0'..='\u{1f}' => write!(out, "\\u{:04x}", u32::from(c)),
-            _ => out.write_char(c),
-        }
     }
 }

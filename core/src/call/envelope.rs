@@ -16,8 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::Content;
-use crate::announce::Escaped;
-use crate::json::Json;
+use crate::json::{Escaped, Json};
 use crate::time::Wall;
 use crate::topic::{TRACEPARENT, TRACESTATE, Trace};
 
@@ -226,7 +225,7 @@ impl Writer {
 
     fn text(&mut self, name: &str, value: Option<&str>) {
         if let Some(value) = value {
-            let _ = write!(self.0, r#","{name}":"#);
+            self.0.extend([r#",""#, name, r#"":"#]);
             self.string(value);
         }
     }
@@ -359,6 +358,18 @@ mod tests {
             assert_eq!(open(bad), None, "{bad}");
         }
         assert_eq!(Envelope::open(b"{\"body\":\"\xff\"}"), None);
+    }
+
+    #[test]
+    fn a_character_is_escaped_at_any_position() {
+        for (at, (plain, escaped)) in
+            (0..50).flat_map(|at| [("\"", "\\\""), ("\\", "\\\\"), ("\x1f", "\\u001f")].map(|of| (at, of)))
+        {
+            let around = |middle| alloc::format!("{}{middle}{}", "x".repeat(at), "é".repeat(20));
+            let json = request(Wall(5), "", None, &around(plain).into(), None);
+            assert!(json.ends_with((around(escaped) + "\"}").as_bytes()), "{json:?}");
+            assert_eq!(Envelope::open(&json).unwrap().body, Some(around(plain)));
+        }
     }
 
     #[test]

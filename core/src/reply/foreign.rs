@@ -13,7 +13,7 @@ use bytes::Bytes;
 use once_cell::race::OnceBox;
 
 use super::{Entries, StreamId};
-use crate::announce::Escaped;
+use crate::json::Escaped;
 use crate::json::{Json, members};
 
 #[cfg(test)]

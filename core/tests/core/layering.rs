@@ -20,7 +20,8 @@ const LAYERS: &[&[&str]] = &[
     &["access", "command", "send"],
     &["config", "key", "parse"],
     &["mutant", "name", "position", "reply", "router", "stats", "timers"],
-    &["announce", "audit", "id", "json", "redact", "rng", "script", "sync", "text", "time", "tls"],
+    &["announce"],
+    &["audit", "id", "json", "redact", "rng", "script", "sync", "text", "time", "tls"],
 ];
 
 #[test]

@@ -145,7 +145,7 @@ impl Entries {
         self.entries[entry].texts == Entry::DELETED
     }
 
-    /// The number of bytes that an entry's fields occupy in the reply.
+    /// The number of bytes that an entry's fields occupy in the buffer.
     #[must_use]
     pub fn size(&self, entry: usize) -> u32 {
         let texts = &self.texts[self.entries[entry].texts()];
@@ -183,8 +183,8 @@ impl Entries {
     pub fn single(&self, entry: usize) -> Self {
         let Entry { id, texts, stream, deliveries, .. } = self.entries[entry];
         let mut copy = Texts::default();
-        let key = copy.take(self, self.streams[stream as usize]);
-        let ranges = self.texts[self.entries[entry].texts()].iter().map(|at| copy.take(self, *at)).collect();
+        let key = copy.take(&self.bytes, self.streams[stream as usize]);
+        let ranges = self.texts[self.entries[entry].texts()].iter().map(|at| copy.take(&self.bytes, *at)).collect();
         let entry = Entry { id, first: 0, texts, stream: 0, deliveries };
         Self {
             bytes: copy.bytes.into(),
@@ -194,6 +194,20 @@ impl Entries {
             adopted: (self.adopted == Some(stream)).then_some(0),
             body_field: self.body_field.clone(),
             cache: Cache::default(),
+        }
+    }
+
+    /// Frees the RESP framing and the ids' text, if that is much of the buffer, as it is for many small entries.
+    pub(crate) fn compact(&mut self) {
+        const MIN_SAVING: usize = 16 * 1024;
+        if self.bytes.len() < MIN_SAVING {
+            return;
+        }
+        let needed = self.streams.iter().chain(&self.texts).map(|at| (at.end - at.start) as usize).sum();
+        if self.bytes.len().saturating_sub(needed) >= MIN_SAVING.max(needed / 4) {
+            let mut copy = Texts { bytes: Vec::with_capacity(needed) };
+            self.streams.iter_mut().chain(&mut self.texts).for_each(|at| *at = copy.take(&self.bytes, *at));
+            self.bytes = copy.bytes.into();
         }
     }
 
@@ -245,9 +259,9 @@ struct Texts {
 }
 
 impl Texts {
-    fn take(&mut self, from: &Entries, at: Range) -> Range {
+    fn take(&mut self, from: &[u8], at: Range) -> Range {
         let start = self.bytes.len() as u32;
-        self.bytes.extend_from_slice(from.text(at));
+        self.bytes.extend_from_slice(&from[at.start as usize..at.end as usize]);
         Range { start, end: self.bytes.len() as u32 }
     }
 }

@@ -14,6 +14,26 @@ fn reply_types_stay_small() {
 }
 
 #[test]
+fn only_many_small_entries_are_compacted_and_they_keep_their_fields() {
+    for (count, size, is_copied) in [(2_000, 8, true), (20, 8, false), (2_000, 1_024, false)] {
+        let body = |n: usize| format!("{n:0size$}");
+        let mut reply = ReplyBuilder::new();
+        reply.map(1).bulk(b"key").array(count as u32 + 1);
+        for n in 0..count {
+            reply.array(2).bulk(format!("1700000000000-{n}").as_bytes()).array(2).bulk(b"p").bulk(body(n).as_bytes());
+        }
+        reply.array(2).bulk(b"1800000000000-0").nil();
+        let read = reply.finish().entries().unwrap();
+        let mut kept = read.clone();
+        kept.compact();
+        assert_eq!(kept.stream_key(0).as_ptr() != read.stream_key(0).as_ptr(), is_copied);
+        assert_eq!(kept.stream_key(0), b"key");
+        assert!((0..count).all(|n| kept.field(n, b"p") == Some(body(n).as_bytes())));
+        assert!(kept.is_deleted(count));
+    }
+}
+
+#[test]
 fn short_stores_thirty_bytes_inline_and_shares_longer_values() {
     for n in [0, 1, 29, 30, 31, 1000] {
         let bytes = vec![b'x'; n];

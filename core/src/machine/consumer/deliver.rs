@@ -42,6 +42,7 @@ impl Consumer {
             streams.iter().position(partition).into_iter().for_each(|stream| batch.set_adopted(stream));
         }
         batch.set_body_field(self.spec.topic.body_field());
+        batch.compact();
         let batch = Arc::new(batch);
         reader.scan.on_fetched(batch.len());
         let server_ms = reader.session.server_ms(cx.now.mono);

@@ -23,6 +23,9 @@ use crate::session::Share;
 
 /// The most entries in one read. A reply with this many small entries takes a few megabytes.
 const MAX_BATCH: u32 = 16_384;
+/// The most entries from one stream in a read of all streams. Every queue on the way to the application grows to the size
+/// of a read, and the client is idle while the broker builds a large reply.
+const MAX_COUNT: u32 = 512;
 /// The floor for the batch limit after lost replies. This many bodies of the largest size still fit into a reply.
 const MIN_BATCH: u32 = 16;
 
@@ -156,7 +159,7 @@ impl Consumer {
     pub(super) fn read_all_streams(&mut self, at: u32, most: u32, blocks: bool, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at) else { return };
         let width = reader.read_width();
-        let count = (most.min(reader.fetch.limit()) / width).max(1);
+        let count = (most.min(reader.fetch.limit()) / width).clamp(1, MAX_COUNT);
         let keys = reader.readable().map(|(key, _)| key.clone()).collect();
         let reserved = if cx.mutant(Mutant::CreditNotReserved) { 0 } else { count * width };
         self.reserve(at, TopicTag::Read, reserved, blocks);

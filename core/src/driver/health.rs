@@ -50,7 +50,7 @@ pub struct Health {
 pub enum HealthStatus {
     /// Nothing blocks the client.
     Healthy,
-    /// The client works, but some brokers cannot be used, or a handler fails every message.
+    /// The client works, but some brokers cannot be used, a handler fails every message, or a schedule cannot send its tick.
     Degraded,
     /// The client cannot do its work, and a restart would not help: for example, no broker is available.
     NotReady,

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Weak;
 use alloc::vec::Vec;
 use core::mem;
 use core::net::SocketAddr;
@@ -85,6 +86,8 @@ pub(crate) enum Message {
     WatchDiagnostics(Watcher<Diagnostic>),
     /// Log a diagnostic and pass it to the watchers.
     Report(Box<Diagnostic>),
+    /// The client is degraded for as long as this reason has a strong reference.
+    Degraded(Weak<Diagnostic>),
     /// Replaces the announcer's destinations.
     AnnounceTo(Vec<SocketAddr>),
     /// Answered with `Health`.

@@ -14,6 +14,7 @@ mod verdicts;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use alloc::sync::Weak;
 use alloc::vec::Vec;
 use core::mem;
 use core::task::Waker;
@@ -57,6 +58,8 @@ pub(super) struct Front {
     handlers: HandlerWatch,
     lingering: Lingering,
     troubles: Troubles,
+    /// The failures of schedulers, which drop them when they recover or stop.
+    degraded: Vec<Weak<Diagnostic>>,
     gates: Option<Box<Gates>>,
     subscribers: Routes<SubId, Subscriber>,
     /// The subscriptions that the engine has ended while handlers linger, with the end of their grace period.
@@ -106,6 +109,7 @@ impl Front {
             handlers: HandlerWatch::new(options),
             lingering: Lingering::default(),
             troubles: Troubles::new(options.settings().slow_when_failing),
+            degraded: Vec::new(),
             gates: None,
             ending: Vec::new(),
             subscribers: Routes::new(),
@@ -210,6 +214,7 @@ impl Front {
             }
             Message::WatchDiagnostics(watcher) => self.reporter.watch(watcher),
             Message::Report(diagnostic) => self.reporter.report(&diagnostic),
+            Message::Degraded(reason) => self.degrade(reason),
             Message::AnnounceTo(to) => engine.set_announce_destinations(now, to),
             Message::Health(ticket) => {
                 let health = self.health(engine, now.mono);
@@ -277,9 +282,16 @@ impl Front {
         }
     }
 
+    fn degrade(&mut self, reason: Weak<Diagnostic>) {
+        self.degraded.retain(|earlier| earlier.strong_count() > 0);
+        self.degraded.push(reason);
+    }
+
     fn health(&mut self, engine: &Engine, now: Mono) -> Health {
         let mut reasons = self.handlers.reasons(now, |sub| self.lingering.earliest_of(sub));
         reasons.extend(self.troubles.reasons(now));
+        reasons
+            .extend(self.degraded.iter().filter_map(Weak::upgrade).map(|why| (HealthStatus::Degraded, (*why).clone())));
         reasons.extend(
             self.gates.iter().flat_map(|gates| gates.faults()).map(|why| (HealthStatus::NotReady, why.clone())),
         );

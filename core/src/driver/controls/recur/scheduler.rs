@@ -7,6 +7,7 @@
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use core::fmt;
 use core::future::poll_fn;
 use core::pin::{Pin, pin};
@@ -97,6 +98,8 @@ struct Scheduler<'a> {
     /// The pause after the application has failed to build a message.
     build_pause: Duration,
     next_warning: u64,
+    /// Makes the client degraded until a tick has been sent, or none is due.
+    failure: Option<Arc<Diagnostic>>,
 }
 
 impl<'a> Scheduler<'a> {
@@ -105,7 +108,8 @@ impl<'a> Scheduler<'a> {
         let now = wall(job.topic.client()).await?;
         job.report_start(now);
         let ticks = Ticks::new(&job.schedule, job.catch_up, now);
-        let mut scheduler = Self { job, member, id: 0, ticks, has_news: false, build_pause: POLL, next_warning: 0 };
+        let mut scheduler =
+            Self { job, member, id: 0, ticks, has_news: false, build_pause: POLL, next_warning: 0, failure: None };
         // The pair may have changed while no scheduler ran.
         let (records, broker_ms) = loop {
             match admin::read_schedule(scheduler.client(), &key::schedule(&scheduler.member)).await {
@@ -186,7 +190,10 @@ impl<'a> Scheduler<'a> {
             let before = ready(&self.client().fleet());
             let pause = match self.write(0).await?.map(|(now, _)| self.ticks.step(now)) {
                 Some(Step::Claim(tick)) => return Ok(tick),
-                Some(Step::Wait(time)) => time,
+                Some(Step::Wait(time)) => {
+                    self.failure = None;
+                    time
+                }
                 Some(Step::Missed(ticks)) => {
                     let (title, first, last) = (self.job.title(), text(*ticks.start()), text(*ticks.end()));
                     let message = format!("{title} skips its missed ticks from {first} to {last}");
@@ -291,7 +298,7 @@ impl<'a> Scheduler<'a> {
     /// Records that a tick was sent or skipped, at once, because the scheduler may be about to stop.
     async fn finish(&mut self, tick: u64) -> Result<(), Stopped> {
         self.ticks.finish(tick);
-        self.has_news = true;
+        (self.has_news, self.failure) = (true, None);
         if self.write(0).await?.is_none() {
             self.write(0).await?;
         }
@@ -300,12 +307,15 @@ impl<'a> Scheduler<'a> {
 
     async fn warn(&mut self, error: &impl fmt::Display) -> Result<(), Stopped> {
         let now = wall(self.client()).await?;
+        let message = format!("cannot run {}: {error}", self.job.title());
+        let failure = Diagnostic::warning("recur_failed", message).with_remedy("the scheduler keeps trying");
         if self.next_warning <= now {
             self.next_warning = now + WARNING_PAUSE_MS;
-            let message = format!("cannot run {}: {error}", self.job.title());
-            self.client()
-                .report(Diagnostic::warning("recur_failed", message).with_remedy("the scheduler keeps trying"));
+            self.client().report(failure.clone());
         }
+        let failure = Arc::new(failure);
+        self.client().inbox().push(message::Message::Degraded(Arc::downgrade(&failure))).map_err(|_| Stopped)?;
+        self.failure = Some(failure);
         Ok(())
     }
 }

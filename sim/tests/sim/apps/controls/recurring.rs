@@ -156,7 +156,10 @@ fn a_spawned_schedule_repeats_a_closure_that_fails_or_hangs() {
         });
         let (stopper, task) = (runner.stopper(), tokio::spawn(runner));
         while !diagnostics.next().await.unwrap().message().ends_with("no database") {}
-        sleep(70 * SECOND).await;
+        sleep(20 * SECOND).await;
+        assert!(client.health().await.to_string().starts_with("degraded\nrecur_failed: "));
+        sleep(50 * SECOND).await;
+        assert_eq!(client.health().await.to_string(), "healthy");
         stopper.stop();
         task.await??;
         assert_eq!(ticks(&env), [0, 60]);

@@ -317,12 +317,17 @@ impl Front {
 
     /// When the next timer or deadline is due.
     pub(super) fn next_timer(&self) -> Option<Mono> {
-        let (timer, grace) =
-            (self.timers.first().map(|(at, _)| *at), self.closing.as_ref().and_then(Closing::deadline));
-        let ending = self.ending.iter().map(|(grace_end, _)| *grace_end).min();
-        let handlers = [self.failures.deadline(), self.troubles.deadline(), self.lingering.deadline(), ending];
-        let next = [timer, grace, self.receipts.deadline()].into_iter().chain(handlers).flatten().min();
-        self.gates.as_ref().map_or(next, |gates| next.into_iter().chain(gates.deadline()).min())
+        let deadlines = [
+            self.timers.first().map(|(at, _)| *at),
+            self.closing.as_ref().and_then(Closing::deadline),
+            self.ending.iter().map(|(grace_end, _)| *grace_end).min(),
+            self.failures.deadline(),
+            self.troubles.deadline(),
+            self.lingering.deadline(),
+            self.receipts.deadline(),
+            self.gates.as_ref().and_then(|gates| gates.deadline()),
+        ];
+        deadlines.iter().filter_map(|at| *at).min()
     }
 
     /// Completes the timers that are due. Their results are sent by the next [`publish`](Self::publish).

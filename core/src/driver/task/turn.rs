@@ -422,14 +422,14 @@ impl<N: Net> core::fmt::Debug for Driver<N> {
 /// Decides when to yield to other tasks before writing, so that concurrent sends share a write.
 ///
 /// Some runtimes run a newly woken task next. The first of many senders then wakes the driver before the others have
-/// run, and each message gets its own write, which is four times slower. A yield would only delay a single sender, so
+/// run, and each message gets its own write, which is much slower. A yield would only delay a single sender, so
 /// the driver yields only when it sees more than one message.
 #[derive(Debug, Default)]
 struct YieldPolicy {
     /// The number of messages taken since the last write, and for that write.
     taken: usize,
     taken_before: usize,
-    /// The number of results published since the last write. Their receivers are likely to send again.
+    /// The number of published results whose receivers may not have run yet. They are likely to send again.
     completed: usize,
     yielded: bool,
 }
@@ -440,6 +440,9 @@ impl YieldPolicy {
         self.taken += taken;
         let busy = self.taken.max(self.taken_before).max(self.completed) > 1;
         self.yielded = taken > 0 && busy && !self.yielded;
+        if self.yielded {
+            self.completed = 0;
+        }
         self.yielded
     }
 
@@ -447,7 +450,7 @@ impl YieldPolicy {
     fn wrote(&mut self) {
         if self.taken > 0 {
             self.taken_before = core::mem::take(&mut self.taken);
-            self.completed = 0;
+            self.completed = self.completed.saturating_sub(self.taken_before);
         }
     }
 

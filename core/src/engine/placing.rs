@@ -13,6 +13,12 @@ impl Engine {
         self.producer.start_rotations_at(first.into());
     }
 
+    /// The number of brokers that take sends, or `None` if there is none or an operation is unfinished.
+    #[cfg(feature = "std")]
+    pub(crate) fn idle_brokers(&self) -> Option<core::num::NonZeroUsize> {
+        self.brokers.placement.available().len().try_into().ok().filter(|_| self.producer.is_idle())
+    }
+
     /// Assigns waiting sends to brokers and emits their commands.
     pub(super) fn place_waiting(&mut self) {
         let mut no_broker = false;

@@ -47,6 +47,9 @@ use crate::sync::Arc;
 use crate::time::{Mono, Now};
 use crate::topic::Trace;
 
+/// The fewest sends per broker that are worth a write of their own.
+const MIN_HALF: usize = 16;
+
 /// The outstanding tickets, delivery queues and event watchers. Dropping it resolves or ends all of them.
 pub(super) struct Front {
     inbox: Arc<Mailbox>,
@@ -142,6 +145,22 @@ impl Front {
     /// Takes all messages from the inbox. If there are none, registers `waker`.
     pub(crate) fn take(&mut self, waker: &Waker) -> Taken {
         self.inbox.take(&mut self.taken, waker)
+    }
+
+    /// Submits the first half of a burst of sends, if the brokers have no other operation to work on. Returns whether it did.
+    ///
+    /// The driver writes that half at once. Senders that await their results would otherwise move as one batch, and the
+    /// client and the broker would take turns instead of working at the same time.
+    pub(super) fn submit_first_half(&mut self, engine: &mut Engine, now: Now) -> bool {
+        let half = self.taken.len() / 2;
+        let is_send = |message: &Message| matches!(message, Message::Submit { op: Op::Send(_) | Op::Push(_), .. });
+        if engine.idle_brokers().is_none_or(|brokers| half / brokers < MIN_HALF) || !self.taken.iter().all(is_send) {
+            return false;
+        }
+        let mut taken = mem::take(&mut self.taken);
+        taken.drain(..half).for_each(|message| self.message(engine, now, None, message));
+        self.taken = taken;
+        true
     }
 
     /// Passes the messages from [`take`](Self::take) to the engine.

@@ -192,6 +192,11 @@ impl<N: Net> Driver<N> {
         if self.yield_policy.yields(taken.messages) && !late {
             return Round::Yielded;
         }
+        let mut wrote = false;
+        if self.front.submit_first_half(&mut self.engine, now) {
+            self.drain(now);
+            wrote = self.conns.write(&mut self.engine, now);
+        }
         self.front.process_messages(&mut self.engine, now, self.udp.as_ref().and_then(AnnounceSocket::gauge));
         self.front.fire_timers(now.mono);
         if taken.last_handle_gone {
@@ -202,7 +207,7 @@ impl<N: Net> Driver<N> {
         if self.front.shut_down(&mut self.engine, now) {
             self.drain(now);
         }
-        let wrote = self.conns.write(&mut self.engine, now);
+        wrote |= self.conns.write(&mut self.engine, now);
         if wrote {
             self.yield_policy.wrote();
         }

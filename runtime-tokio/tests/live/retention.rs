@@ -39,6 +39,21 @@ async fn producers_trim_an_unconsumed_topic_to_its_cap() {
 }
 
 #[tokio::test]
+async fn a_burst_is_trimmed_to_a_cap_that_its_producer_did_not_know() {
+    require_redis!();
+    let server = Redis::start();
+    let operator = client_of(std::slice::from_ref(&server)).await;
+    let producer = client_of(std::slice::from_ref(&server)).await;
+    send(&producer, "log", None, 1).await;
+    within(operator.admin().retain("log", Retention::max_len(100))).await.unwrap();
+    send(&producer, "log", None, 3_000).await;
+    // The broker answers this send after any trim that came before it.
+    send(&producer, "log", None, 1).await;
+    let length = server.count(&["XLEN", &stream("log", 0)]);
+    assert!(length <= 1_100, "{length}");
+}
+
+#[tokio::test]
 async fn a_cap_trims_handled_messages_first_and_reports_drops_per_group() {
     require_redis!();
     let server = Redis::start();

@@ -45,6 +45,8 @@ pub(super) struct Registration {
     pub(super) parked: Vec<OpId>,
     /// Messages sent to each partition since it was last trimmed.
     pub(super) placed: Vec<u32>,
+    /// The end of the pause between the trims of a topic without a retention limit.
+    pub(super) next_trim: Mono,
 }
 
 /// A broker's partition count for a topic.

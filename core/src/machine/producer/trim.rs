@@ -4,6 +4,8 @@
 //! messages that it sends there. If the topic has a retention limit, it also trims when it renews the registration,
 //! because messages on a slow topic exceed their maximum age long before that.
 
+use core::time::Duration;
+
 use super::Producer;
 use crate::command::{By, Command};
 use crate::effect::{Cx, Effect, Route};
@@ -14,6 +16,10 @@ use crate::topic::retention::{Trimmed, YOUNG_MS};
 
 /// The number of messages sent to a partition between two trims.
 const TRIM_EVERY: u32 = 1_000;
+/// Without a retention limit, a trim also waits for this pause after the previous one, or for [`TRIM_AT_LATEST`] messages.
+/// One trim costs the broker as much as dozens of sends.
+const TRIM_PAUSE: Duration = Duration::from_millis(100);
+const TRIM_AT_LATEST: u32 = 10_000;
 
 impl Producer {
     /// Counts a message sent to a partition, and trims the partition if that is due.
@@ -26,7 +32,10 @@ impl Producer {
         }
         let Some(placed) = registration.placed.get_mut(at) else { return };
         *placed += 1;
-        if *placed >= TRIM_EVERY {
+        let has_limit = || self.topics.get(id).is_some_and(|topic| topic.retention.retention.has_cap());
+        if *placed >= TRIM_EVERY && (registration.next_trim <= cx.now.mono || *placed >= TRIM_AT_LATEST || has_limit())
+        {
+            registration.next_trim = cx.now.mono + TRIM_PAUSE;
             self.trim(id, broker, partition, cx);
         }
     }
@@ -59,10 +68,15 @@ impl Producer {
     pub(crate) fn on_trimmed(&mut self, id: TopicId, partition: u32, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(at) = self.at(broker) else { return };
         let Some(topic) = self.topics.get_mut(id) else { return };
+        let had_limit = topic.retention.retention.has_cap();
         let trimmed = Trimmed::read(reply.view(), &mut topic.retention);
         report_trim(trimmed, topic.spec.name(), &at, cx);
         if trimmed.is_unfinished() {
             self.trim(id, broker, partition, cx);
+        }
+        if !had_limit {
+            // The reply may have revealed an operator's limit, for which the postponed trims are needed.
+            self.trim_aged(id, broker, cx);
         }
     }
 }

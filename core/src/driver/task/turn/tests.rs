@@ -194,6 +194,52 @@ fn writes_to_a_busy_broker_wait_for_its_replies_only_in_a_large_fleet() {
 }
 
 #[test]
+fn a_burst_of_sends_to_an_idle_broker_is_written_in_two_halves() {
+    for (unanswered, burst, writes) in [(0, 32, 2), (0, 31, 1), (1, 32, 1)] {
+        let (mut bench, client) = acquainted();
+        let send = |count| (0..count).map(|_| sending(&client, Policy::AtLeastOnce)).collect::<Vec<_>>();
+        let _earlier = send(unanswered);
+        (0..2).for_each(|_| assert!(bench.turn().is_pending()));
+        let before = bench.wire().ends().written.len();
+        let mut sends = send(burst);
+        (0..2).for_each(|_| assert!(bench.turn().is_pending()));
+        assert_eq!(bench.wire().ends().written.len() - before, writes, "{burst} sends behind {unanswered}");
+        bench.settle();
+        assert!(sends.iter_mut().all(|sent| matches!(poll(sent), Poll::Ready(Ok(_)))));
+    }
+}
+
+#[test]
+fn senders_share_a_write_although_an_acknowledgement_is_written_before_they_run() {
+    let mut yield_policy = YieldPolicy::default();
+    assert!(!yield_policy.yields(1), "the acknowledgement, which waits for the reply to the previous one");
+    yield_policy.completed(32);
+    yield_policy.wrote();
+    assert!(yield_policy.yields(1), "31 more are about to send");
+    assert!(!yield_policy.yields(0), "they did not");
+    yield_policy.wrote();
+    assert!(!yield_policy.yields(1), "a lone sender");
+}
+
+#[test]
+fn a_fast_producer_trims_a_topic_without_a_limit_less_often() {
+    let (mut bench, client) = acquainted();
+    let mut trims = 0;
+    for _ in 0..120 {
+        let _sends: Vec<_> = (0..100).map(|_| sending(&client, Policy::AtLeastOnce)).collect();
+        (0..2).for_each(|_| assert!(bench.turn().is_pending()));
+        let wire = bench.wire();
+        for command in wire.commands() {
+            trims += usize::from(command[0].starts_with("EVAL"));
+            let reply = answer(&wire.ends().to, &command);
+            wire.reply(reply);
+        }
+        bench.settle();
+    }
+    assert_eq!(trims, 2, "after 1,000 messages and after 11,000, while the clock stands still");
+}
+
+#[test]
 fn pace_yields_once_and_only_when_busy() {
     let mut yield_policy = YieldPolicy::default();
     assert!(!yield_policy.yields(1), "a lone sender");

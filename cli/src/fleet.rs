@@ -93,7 +93,12 @@ impl Fleet {
         }
         self.complete(deadline).await?;
         for broker in self.client.fleet().iter().filter(|broker| !broker.ready) {
-            tracing::warn!("skipping unavailable broker {}: {}", broker.address, why_unready(broker));
+            tracing::warn!(
+                code = "partial_result",
+                "skipping unavailable broker {}: {}",
+                broker.address,
+                why_unready(broker)
+            );
         }
         Ok(())
     }

@@ -41,7 +41,7 @@ impl PartialAdmin {
             let (address, cause) = (address.to_string(), one_line(cause));
             if self.unavailable.iter().all(|known| known.address != address) {
                 if !self.warned.contains(&address) {
-                    tracing::warn!("skipping unavailable broker {address}: {cause}");
+                    tracing::warn!(code = "partial_result", "skipping unavailable broker {address}: {cause}");
                 }
                 self.unavailable.push(Unavailable { address, cause });
             }

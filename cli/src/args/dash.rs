@@ -29,7 +29,7 @@ pub(crate) struct DashArgs {
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:8630", value_parser = listen_address)]
     pub(crate) listen: SocketAddr,
     /// Let viewers replay and drop dead letters, pause and resume groups, run or cancel scheduled messages, run retries
-    /// now and dismiss vanished brokers; each change is logged
+    /// now, cancel tracked jobs and dismiss vanished brokers; each change is logged
     #[arg(long)]
     pub(crate) allow_changes: bool,
     /// Require the token in FILE, of at least 16 characters; create one with `openssl rand -hex 32`

@@ -93,7 +93,7 @@ pub(crate) struct ConnectionArgs {
     /// FLOTA_USER]
     #[arg(help_heading = CONNECTING, long)]
     pub(crate) user: Option<String>,
-    /// Read the password from FILE, and reread it if a broker rejects it [env: FLOTA_PASSWORD_FILE, or the password
+    /// Read the password from FILE, which is read again every second [env: FLOTA_PASSWORD_FILE, or the password
     /// itself in FLOTA_PASSWORD]
     #[arg(help_heading = CONNECTING, long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,

@@ -49,7 +49,7 @@ pub(crate) struct RosterListArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct RosterChangeArgs {
-    /// The broker's address, as `flota roster` or `flota doctor` prints it
+    /// The broker's address; to remove a broker, give it as `flota roster` prints it
     #[arg(value_name = "BROKER", value_parser = super::brokers::broker_url)]
     pub(crate) address: BrokerUrl,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! The names of the Redis keys for topics, channels and leases. `docs/wire.md` describes their contents.
+//! The names of the Redis keys for topics, channels and leases. `docs/wire.md` and `scripts/README.md` describe their contents.
 //!
 //! The names are relative to the client's [namespace](crate::options::Options::namespace), if it has one.
 

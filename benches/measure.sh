@@ -92,7 +92,9 @@ prepare_environment() {
 
 build() {
   local suite peers=(cargo build --locked --release --manifest-path benches/peers/Cargo.toml --target-dir benches/peers/target)
-  cargo build --locked --release -p flota-benches -p flota --bins
+  # Separately, so that the command gets the same features as in a release.
+  cargo build --locked --release -p flota
+  cargo build --locked --release -p flota-benches --bin flota-benches
   for suite; do
     case $suite in
       rust | controls) "${peers[@]}" -p flota-peers ;;

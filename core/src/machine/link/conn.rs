@@ -85,6 +85,8 @@ pub(crate) struct Conn {
     progress: Mono,
     /// A shortened deadline for the next reply, set when the connection is suspected to be dead.
     suspect_deadline: Option<Mono>,
+    /// The scripts whose text awaits its reply, as a bit set.
+    uploading: u64,
 }
 
 /// What the handshake learned about the server.
@@ -172,6 +174,7 @@ impl Conn {
             stage: DialStage::Connecting,
             progress: now,
             suspect_deadline: None,
+            uploading: 0,
         }
     }
 
@@ -181,9 +184,17 @@ impl Conn {
             self.progress = now;
         }
         let script = if let Command::Eval(eval, by) = command { Some((eval.clone(), *by)) } else { None };
+        if let Some((eval, By::Text)) = &script {
+            self.uploading |= eval.script.bit();
+        }
         let block_ms = command.block_ms().unwrap_or(0);
         let expect = Expect::of(command);
         self.slots.push_back(Slot { route, expect, names: None, block_ms, unblock_retries: 0, script });
+    }
+
+    /// Whether an unanswered command has the script's text, so that the server will have cached it for the next command.
+    pub(super) fn is_uploading(&self, eval: &Eval) -> bool {
+        self.uploading & eval.script.bit() != 0
     }
 
     /// Allows `retries` for the unanswered blocking read. A later read does not inherit them.
@@ -240,6 +251,9 @@ impl Conn {
     pub(crate) fn pop(&mut self, reply: &Reply, now: Mono) -> Option<Matched> {
         let slot = self.slots.pop_front()?;
         self.answered += 1;
+        if let Some((eval, By::Text)) = &slot.script {
+            self.uploading &= !eval.script.bit();
+        }
         // A reply proves that the command was written, even if the driver has not reported that yet.
         self.accepted = self.accepted.max(self.answered);
         self.progress = now;

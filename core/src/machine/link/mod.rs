@@ -492,6 +492,7 @@ impl Links {
         // Send the script as text unless the server is known to have it. `EVAL` also caches it.
         if let Command::Eval(eval, by) = &mut command
             && self.links.get(conn.broker).is_none_or(|link| link.loaded & eval.script.bit() == 0)
+            && !conn.is_uploading(eval)
         {
             *by = By::Text;
         }

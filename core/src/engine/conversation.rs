@@ -227,6 +227,7 @@ conversations! {
     restarted_reader
     memory_full
     memory_full_and_back
+    memory_full_reorders
     script_text_once
     memory_full_while_refusing
     memory_probe_lost

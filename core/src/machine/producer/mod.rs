@@ -13,6 +13,7 @@ mod audit;
 mod entry;
 mod keyed;
 mod outcome;
+mod overtaken;
 mod pushed;
 mod reclaim;
 mod registration;
@@ -33,6 +34,7 @@ use bytes::Bytes;
 
 use self::entry::{Due, delay_ms, extra_fields, schedule};
 use self::keyed::{KeyQueues, KeyState};
+use self::overtaken::Overtaken;
 use self::reclaim::Reclaim;
 use self::registration::{PARKED, PartitionStatus, Registration};
 use self::replicated::Replication;
@@ -69,6 +71,7 @@ pub(crate) struct Producer {
     requeued: BTreeMap<u64, OpId>,
     backlog: VecDeque<OpId>,
     key_queues: KeyQueues,
+    overtaken: Overtaken,
     /// The number of messages accepted so far.
     accepted: u64,
     /// The number of messages that are waiting to be sent. The queues may also hold the ids of finished operations.
@@ -184,6 +187,7 @@ impl Producer {
             requeued: BTreeMap::new(),
             backlog: VecDeque::new(),
             key_queues: KeyQueues::new(single),
+            overtaken: Overtaken::default(),
             accepted: 0,
             waiting: 0,
             waiting_bytes: 0,

@@ -103,6 +103,7 @@ impl Producer {
         }
         if class == ErrorClass::Oom || class.is_transient() {
             sending.refused = Some(refused);
+            self.overtaken.on_refused(sending);
             self.requeue(op, cx);
         } else {
             // This broker refused the message, but an earlier attempt may have stored it.
@@ -184,6 +185,7 @@ impl Producer {
         let mut was_repeated = false;
         if let Some(Pending::Send(sending)) = self.ops.get_mut(op) {
             self.key_queues.leave(sending);
+            self.overtaken.on_finished(sending, result.is_ok(), cx);
             if sending.queued {
                 self.waiting -= 1;
                 let freed = if cx.mutant(Mutant::BacklogBytesLeaked) { 0 } else { sending.bytes };

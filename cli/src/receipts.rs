@@ -101,7 +101,7 @@ async fn confirm(broker: String, mut receipts: mpsc::UnboundedReceiver<Tracked>)
             Ok(Settled::Fenced) => {
                 tracing::warn!(
                     code = "verdict_ignored",
-                    "{} was taken over by another consumer or a drain while it was handled here",
+                    "{} was taken over by another consumer or a drain while it was handled here, or a failover undid its delivery",
                     one_line(&id)
                 )
             }

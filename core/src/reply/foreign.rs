@@ -13,8 +13,7 @@ use bytes::Bytes;
 use once_cell::race::OnceBox;
 
 use super::{Entries, StreamId};
-use crate::json::Escaped;
-use crate::json::{Json, members};
+use crate::json::{Escaped, Json, members};
 
 #[cfg(test)]
 mod tests;

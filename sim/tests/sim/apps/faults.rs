@@ -260,7 +260,7 @@ fn a_crowd_loses_nothing_in_a_deploy_with_a_drain_and_a_failover() {
             Ok(())
         })
     };
-    check(0..super::seeds().end.div_ceil(15), build).unwrap();
+    check(super::seeds().step_by(15), build).unwrap();
 }
 
 #[test]

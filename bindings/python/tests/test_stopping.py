@@ -62,6 +62,34 @@ def test_the_end_of_the_applications_loop_uses_no_attempt(fleet, start, serve, c
     assert ("Traceback" in output) == (cleanup != "pass")
 
 
+@pytest.mark.parametrize(
+    ("statement", "state"),
+    [
+        ("await asyncio.gather(leave())", "dead"),
+        ("task = asyncio.create_task(leave())", "dead"),
+        ("signal.raise_signal(signal.SIGUSR1)", "done"),
+    ],
+)
+def test_an_exit_uses_an_attempt_only_if_a_job_can_have_caused_it(fleet, start, statement, state):
+    source = f"""
+        async def leave():
+            sys.exit(3)
+        @group.handler
+        async def handle(job):
+            {statement}
+            await asyncio.Future()
+        async def main():
+            asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, sys.exit, 3)
+            await flota.Worker(handle).arun()
+        asyncio.run(main())
+    """
+    id = fleet.topic("t").send(1).id
+    with start(source) as program:
+        output = program.finish(3)
+    assert state_after_another_worker(fleet, id) == (state, 1)
+    assert ("a task has called sys.exit()" in output) == (state == "dead")
+
+
 @pytest.mark.parametrize("afterwards", ["sys.exit()", "time.sleep(3600)"])
 def test_a_loop_that_closes_without_cancelling_its_tasks_uses_no_attempt(fleet, start, afterwards):
     source = f"""

@@ -18,6 +18,7 @@ from ._connection import Connection
 from ._errors import Aborted, checked, invalid
 from ._events import Dispatcher, Event
 from ._log import log
+from ._loops import is_task_exiting
 from ._native import Queue
 from ._signals import SecondSignal
 from ._verdicts import Reject, explain, is_deliberate, verdict_of
@@ -79,12 +80,12 @@ def is_async(function: Callable[..., object]) -> bool:
 class Call:
     """One call of a handler."""
 
-    __slots__ = ("_dispatcher", "_event", "_has_task_started", "_snooze", "_source", "aborted", "task")
+    __slots__ = ("_dispatcher", "_event", "_has_task_started", "_is_suspect", "_snooze", "_source", "aborted", "task")
 
     def __init__(self, dispatcher: Dispatcher, source: Source, event: Event) -> None:
         self._dispatcher, self._source, self._event = dispatcher, source, event
         self._snooze: float | None = None
-        self._has_task_started = False
+        self._has_task_started = self._is_suspect = False
         self.aborted: Aborted | None = None
         self.task: asyncio.Task[None] | None = None
         dispatcher.interrupts[event[1]] = self._interrupt
@@ -132,6 +133,9 @@ class Call:
             self._release()
         if self.aborted is not None and self.aborted.code == code:
             return
+        if code == "stopped" and is_task_exiting():
+            # The handler may have started that task. Unless its job uses an attempt, it ends one worker after another.
+            self._is_suspect, message = True, "a task has called sys.exit()"
         self.aborted = Aborted(code, message)
         if self.task is not None:
             with contextlib.suppress(RuntimeError):  # The loop has closed.
@@ -167,7 +171,10 @@ class Call:
         if isinstance(verdict, Reject):
             queue.reject(token, reason)
         elif verdict is None and self.aborted and self.aborted.code == "stopped":
-            self._release()
+            if self._is_suspect:
+                queue.retry(token, str(self.aborted), None)
+            else:
+                self._release()
         else:
             queue.retry(token, reason, getattr(verdict, "after", None))
 

@@ -1,6 +1,9 @@
 """Hooks into the end of an event loop."""
 
 import asyncio
+import inspect
+import sys
+import traceback
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor, thread
 from typing import Any, TypeVar
@@ -21,6 +24,12 @@ class Sentinel(asyncio.Task[None]):
     def cancel(self, msg: object = None) -> bool:
         self._on_cancel()
         return super().cancel(msg)
+
+
+def is_task_exiting() -> bool:
+    """Whether this thread is unwinding from a `sys.exit()` in a task. asyncio ends the whole loop for that."""
+    kind, _, frames = sys.exc_info()
+    return kind is SystemExit and any(it.f_code.co_flags & inspect.CO_COROUTINE for it, _ in traceback.walk_tb(frames))
 
 
 class DaemonExecutor(ThreadPoolExecutor):

@@ -312,6 +312,7 @@ conversations! {
     poison_suspects_in_lost_read
     poison_suspects_of_two_brokers
     poison_suspects_of_two_pages
+    read_limit
     trim
     unblocked
     verdict_ignored

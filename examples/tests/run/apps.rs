@@ -69,6 +69,5 @@ fn shop(seed: u64) -> Apps {
 
 #[test]
 fn every_approved_order_is_paid_under_random_faults() {
-    let seeds = std::env::var("FLOTA_APPS_SEEDS").map_or(30, |count| count.parse().unwrap());
-    apps::check(0..seeds, shop).unwrap();
+    apps::check(crate::seeds(30), shop).unwrap();
 }

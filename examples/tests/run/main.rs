@@ -18,6 +18,13 @@ use std::process::{Command, Stdio};
 
 use flota_sim::embedded::{Embedded, Options};
 
+/// The seeds of a simulation, which the environment can choose.
+fn seeds(default_count: u64) -> std::ops::Range<u64> {
+    let number = |name, default| std::env::var(name).map_or(default, |value| value.parse().unwrap());
+    let first = number("FLOTA_APPS_FIRST_SEED", 0);
+    first..first + number("FLOTA_APPS_SEEDS", default_count)
+}
+
 /// Runs a program to its end; what it said. `hears` is given each line as it comes.
 fn run(program: &str, mut hears: impl FnMut(&str)) -> String {
     let brokers = [(); 2].map(|()| Embedded::start(Options::default()).unwrap());

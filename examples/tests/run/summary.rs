@@ -52,5 +52,5 @@ fn batch(seed: u64) -> Apps {
 
 #[test]
 fn one_summary_follows_100_jobs_despite_duplicates_restarts_and_a_dead_job() {
-    check(0..std::env::var("FLOTA_APPS_SEEDS").map_or(4, |count| count.parse().unwrap()), batch).unwrap();
+    check(crate::seeds(4), batch).unwrap();
 }

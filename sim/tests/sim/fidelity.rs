@@ -54,12 +54,15 @@ fn all_hold(scenario: &str, range: std::ops::Range<u64>) {
 fn without_faults_both_fidelities_lead_to_the_same_outcomes() {
     let mut differ = Vec::new();
     for seed in seeds(SEEDS) {
-        let compared = fidelity::compare(&fidelity::without_faults(plan("calm", seed, Fidelity::Fast)), |_| {});
+        let plan = fidelity::without_faults(plan("calm", seed, Fidelity::Fast));
+        let compared = fidelity::compare(&plan, |_| {});
         for report in [&compared.fast, &compared.full] {
             assert!(report.is_ok(), "{}", told(report));
         }
         let stored = compared.fast.outcomes.iter().filter(|outcome| outcome.done == Some(Class::Stored)).count();
-        assert!(stored > 100, "calm {seed} sends next to nothing");
+        // A service that starts late skips its earlier messages.
+        let due = plan.work.iter().filter(|work| work.at_ms > plan.services[work.service as usize].from_ms).count();
+        assert!(stored > due / 2, "calm {seed} stores only {stored} of {due} messages");
         differ.extend(compared.differences().into_iter().map(|difference| format!("calm {seed}: {difference:?}")));
     }
     assert!(differ.is_empty(), "{}", differ.join("\n"));

@@ -52,7 +52,8 @@ class FaultTest(PodTestCase):
     def test_a_frozen_server_restarts_without_the_grace_period_of_a_drain(self):
         # The wait below ends long before that period.
         probe = {"periodSeconds": 5, "failureThreshold": 3}
-        self.install({"replicaCount": 2, "livenessProbe": probe, "drain": {"timeoutSeconds": 3600}})
+        durable = {"serverConfig": "appendfsync always"}
+        self.install({"replicaCount": 2, "livenessProbe": probe, "drain": {"timeoutSeconds": 3600}} | durable)
         self.wait_for_rollout()
         load = Load(self).start()
         load.add_backlog(3_000)

@@ -18,6 +18,8 @@ class Pairs(BrokerTestCase):
     def setUp(self):
         super().setUp()
         self.port, self.running, self.password, self.count = free_port(), {}, PASSWORD, 0
+        # With `everysec`, Redis keeps confirmed writes in memory while the disk is busy, and a kill loses them.
+        self.config = self.file("durable.conf", "appendfsync always\n")
 
     def test_an_empty_or_outdated_server_never_replaces_data(self):
         self.run_hosts(*SENTINELS, *SERVERS)
@@ -84,7 +86,7 @@ class Pairs(BrokerTestCase):
             (self.folder / host).mkdir(exist_ok=True)
             args = ("paired" if host in SERVERS else "sentinel", host, ",".join(SENTINELS), f"b={FIRST},{SECOND}")
             env = {"FLOTA_LISTEN": f"{host}:{self.port}", "FLOTA_DATA_DIR": self.folder / host}
-            self.running[host] = self.launch(*args, IMQ_REQUIREPASS=self.password, **env)
+            self.running[host] = self.launch(*args, IMQ_REQUIREPASS=self.password, IMQ_REDIS_CONF=self.config, **env)
 
     def kill(self, *hosts, wipe=False):
         for host in hosts:

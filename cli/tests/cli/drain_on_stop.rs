@@ -105,7 +105,8 @@ const FILLED: &str = "53 messages (30 in backlog or in flight, 7 scheduled, 5 de
 fn sigterm_moves_every_kind_of_message_and_a_restart_returns_the_broker_to_service() {
     require_redis!();
     let (network, volume, port) = (Network::new(), Folder::new(), free_tcp_port());
-    let from_volume = || Redis::on_port(port, &["--dir", volume.path().to_str().unwrap(), "--appendonly", "yes"]);
+    let settings = ["--dir", volume.path().to_str().unwrap(), "--appendonly", "yes", "--appendfsync", "always"];
+    let from_volume = || Redis::on_port(port, &settings);
     let (leaving, staying) = (from_volume(), Redis::start());
     fill(&leaving.address());
     let announcer = network.announce_with_drain(&leaving, "1h");

@@ -16,7 +16,7 @@ const LISTENERS: usize = 10;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_listeners_receive_two_hundred_thousand_messages_once() {
     require_redis!();
-    let mut servers = Redis::several(3, &["--appendonly", "yes"]);
+    let mut servers = Redis::several(3, &["--appendonly", "yes", "--appendfsync", "always"]);
     let mut listening = Vec::new();
     for _ in 0..LISTENERS {
         let client = client_of(&servers).await;

@@ -35,7 +35,7 @@ spec:
       containers:
         - name: billing
           # The broker image includes the flota command.
-          image: flota-broker:0.1.1
+          image: flota-broker:0.1.2
           command: [flota, consume, orders, --group, billing, "--metrics=0.0.0.0:9464"]
           ports:
             - {name: metrics, containerPort: 9464}

@@ -30,7 +30,7 @@ spec:
       initContainers:
         # The application posts to http://127.0.0.1:8640. Only this pod can reach that address.
         - name: gateway
-          image: flota-broker:0.1.1
+          image: flota-broker:0.1.2
           restartPolicy: Always
           command: [flota, gateway, "--listen=127.0.0.1:8640", --wait=15s, "--metrics=0.0.0.0:9465"]
           ports:
@@ -54,7 +54,7 @@ spec:
           volumeMounts:
             - {name: flota, mountPath: /etc/flota, readOnly: true}
         - name: consumer
-          image: flota-broker:0.1.1
+          image: flota-broker:0.1.2
           restartPolicy: Always
           command:
             - flota

@@ -269,6 +269,7 @@ mutants! {
     OnlySeedsPolled, "only-seeds-polled", "a client follows the roster only at its bootstrap addresses";
     MissingReplicaIgnored, "missing-replica-ignored", "a new client uses a listed primary at once although it lacks a replica";
     ExpiredNotVisited, "expired-not-visited", "a client never returns to a listed broker that has expired";
+    BrakeWithoutEvidence, "brake-without-evidence", "a failing worker pauses although no other worker succeeds";
     PayloadPagesDropped, "payload-pages-dropped", "a read with separate payloads delivers only its first page";
 }
 

@@ -376,6 +376,11 @@ impl Sub {
             per_key: None,
         }
     }
+
+    /// Whether a failure of this attempt makes its message a dead letter.
+    pub(crate) fn is_last_attempt(&self, attempt: u32) -> bool {
+        attempt >= self.max_deliveries
+    }
 }
 
 /// The settings of a broadcast listener, which receives every message published to a channel, on any broker, while it

@@ -129,8 +129,8 @@ impl Options {
         self
     }
 
-    /// Sets whether a subscription fetches more slowly once it has failed many different messages in a row, so that
-    /// other workers get the retries. The default is `true`.
+    /// Sets whether a subscription that keeps failing leaves its messages to workers that succeed. The default is `true`.
+    /// With `false`, the client does not tell other workers of its successes either.
     #[cfg(feature = "std")]
     pub fn slow_when_failing(mut self, enabled: bool) -> Self {
         self.settings.slow_when_failing = enabled;

@@ -38,7 +38,7 @@ impl Bridge {
         Fields::read(self.shared.dialect, options, consuming::pool)
     }
 
-    /// Starts a consumer. The details of a job are `[id, key, headers, attempt, partition, fence]`.
+    /// Starts a consumer. The details of a job are `[id, key, headers, attempt, partition, fence, is last attempt]`.
     pub fn consume(&self, Group(group, grace): &Group) -> Result<Token, Failure> {
         let (shared, runner) = (Arc::clone(&self.shared), self.shared.token());
         let run = group.run_cooperative(move |job, stopping| handle(Arc::clone(&shared), runner, job, stopping));
@@ -97,7 +97,7 @@ async fn handle(shared: Arc<Shared>, runner: Token, job: Job, stopping: Stopping
     let job = Arc::new(job);
     let fence = job.fence().map(|fence| (&*fence.scope.store, fence.token.to_string()));
     let key = job.key().map(String::from_utf8_lossy);
-    let details = (job.id(), key, text_headers(job.headers()), job.attempt(), job.partition(), fence);
+    let details = (job.id(), key, text_headers(job.headers()), job.attempt(), job.partition(), fence, job.is_last_attempt());
     let outcome = Offer::new(&shared, runner, Some(Arc::clone(&job)), details, job.body()).outcome(stopping).await;
     let job = Arc::into_inner(job).expect("the offer has ended");
     match &outcome {

@@ -18,6 +18,7 @@ use super::telemetry::Meter;
 use crate::call::{Answer, Ask, CallError, Serve};
 use crate::diagnostic::{Diagnostic, SignatureRefusals};
 use crate::id::{DeliveryId, ListenerId, SubId};
+use crate::key::{APART, Key};
 use crate::list::ListSub;
 use crate::op::{Listen, Op, OpError, Outcome, Prefetch, RejectReason, Settled, Sub, Verdict};
 use crate::output::{BrokerEvent, Delivery, Gap, PartitionEvent, Warning};
@@ -107,19 +108,10 @@ pub(crate) enum Message {
 pub(crate) enum Decision {
     Verdict(Verdict),
     Snooze(Duration),
-    /// A retry that uses no attempt. Only the driver decides this.
-    Waive(Verdict),
     /// Release the message, and pause the subscription for this reason.
     Pause(Arc<str>),
     /// Acknowledge a cancelled job. Only the driver decides this.
     Skip,
-}
-
-impl Decision {
-    /// The completion that carries this decision's result.
-    pub(super) fn completion(&self) -> fn(Settled) -> Completion {
-        if let Self::Waive(_) = self { Completion::Waived } else { Completion::Settled }
-    }
 }
 
 /// The topic, list queue or service that a subscription consumes.
@@ -138,6 +130,16 @@ impl Source {
             Self::List(sub) => alloc::format!("list {:?}", sub.list.name()),
             Self::Service(serve) => alloc::format!("service {:?}", serve.service.name()),
         }
+    }
+
+    /// The key whose age tells when a worker of this source last succeeded.
+    pub(super) fn success_key(&self) -> Key {
+        match self {
+            Self::Topic(sub) => alloc::format!("streaming:mq:lease:{}:{}:success", sub.topic.name(), sub.group),
+            Self::List(sub) => alloc::format!("{APART}{}:success", sub.list.queue().as_str()),
+            Self::Service(serve) => alloc::format!("streaming:mq:service:{}:success", serve.service.name()),
+        }
+        .into()
     }
 
     pub(super) fn handler_timeout(&self) -> Duration {
@@ -172,8 +174,6 @@ pub(crate) enum Completion {
     Answered(Result<Answer, CallError>),
     /// The result of a settlement.
     Settled(Settled),
-    /// The result of a retry that used no attempt.
-    Waived(Settled),
     /// The subscription has started.
     Subscribed,
     /// The subscription is not paused.

@@ -5,7 +5,7 @@ use core::time::Duration;
 use super::Engine;
 use crate::id::{DeliveryId, SubId};
 use crate::op::{Prefetch, Stale, Verdict};
-use crate::session::{Circumstances, Throttle};
+use crate::session::Throttle;
 use crate::time::Now;
 
 impl Engine {
@@ -39,13 +39,8 @@ impl Engine {
         if self.servers.holds(delivery) {
             return self.settle(now, delivery, Verdict::Release { started: false }, tell);
         }
-        self.waive_attempt(delivery);
+        self.consumers.mark_snoozed(delivery);
         self.settle(now, delivery, Verdict::Retry { reason: "".into(), after: Some(after) }, tell)
-    }
-
-    /// Makes the retry of a delivery use no attempt.
-    pub(crate) fn waive_attempt(&mut self, delivery: DeliveryId) {
-        self.consumers.waive_attempt(delivery);
     }
 
     /// The number of settlements that were still unconfirmed when their subscription ended. Releases are not counted.
@@ -71,11 +66,9 @@ impl Engine {
         });
     }
 
-    pub(crate) fn circumstances(&self, delivery: DeliveryId) -> Option<Circumstances> {
-        self.consumers
-            .circumstances(delivery)
-            .or_else(|| self.lists.circumstances(delivery))
-            .or_else(|| self.servers.circumstances(delivery))
+    /// The number of consumers in a topic subscription's group, as last seen. It can include dead ones.
+    pub(crate) fn group_size(&self, sub: SubId) -> usize {
+        self.consumers.group_size(sub)
     }
 }
 
@@ -87,6 +80,16 @@ impl Engine {
             .origin(delivery)
             .or_else(|| self.lists.origin(delivery))
             .or_else(|| self.servers.origin(delivery))
+    }
+
+    /// Always `false` for a list message or a request.
+    pub(crate) fn is_last_attempt(&self, delivery: &crate::output::Delivery) -> bool {
+        self.consumers.is_last_attempt(delivery)
+    }
+
+    /// Whether a message's previous attempt has ended without a verdict, as in a crash.
+    pub(crate) fn was_interrupted(&self, delivery: DeliveryId) -> bool {
+        self.consumers.was_interrupted(delivery)
     }
 
     /// Unsettled messages of topics and lists.

@@ -46,6 +46,7 @@ pub(super) const FAMILIES: &[(&str, Owner, Fate)] = &[
     ("streaming:mq:lease:T:G:turn", Owner::Group, Fate::Left),
     ("streaming:mq:lease:T:G:wake", Owner::Group, Fate::Left),
     ("streaming:mq:lease:T:G:left", Owner::Group, Fate::Left),
+    ("streaming:mq:lease:T:G:success", Owner::Group, Fate::Left),
     ("streaming:mq:once:T:G:ID", Owner::Group, Fate::Copied),
     // Job controls.
     ("streaming:mq:job:T:ID", Owner::Topic, Fate::Copied),
@@ -73,11 +74,13 @@ pub(super) const FAMILIES: &[(&str, Owner, Fate)] = &[
     ("streaming:mq:list:P:Q:consumers", Owner::Fleet, Fate::Left),
     ("streaming:mq:list:P:Q:consumers:left", Owner::Fleet, Fate::Left),
     ("streaming:mq:list:P:Q:sweep", Owner::Fleet, Fate::Left),
+    ("streaming:mq:list:P:Q:success", Owner::Fleet, Fate::Left),
     // Broadcasts and calls.
     ("stream:broadcast:C", Owner::Fleet, Fate::Left),
     ("req:SERVICE:MINUTE", Owner::Fleet, Fate::Left),
     ("req:SERVICE:hold:SERVER", Owner::Fleet, Fate::Left),
     ("req:SERVICE:holders", Owner::Fleet, Fate::Left),
+    ("streaming:mq:service:SERVICE:success", Owner::Fleet, Fate::Left),
     ("chan:UUID", Owner::Fleet, Fate::Left),
     // Each broker's own state.
     ("streaming:mq:store", Owner::Broker, Fate::Left),

@@ -3,7 +3,8 @@
 -- ARGV: group, consumer, partition, lease token or ''; the consumer to claim from, '' for all, '@others' for all but
 -- '@waiting', or '@none' for entries without an owner; the least idle time in ms, cursor, page size, delivery limit;
 -- the deliveries that make an entry a suspect, the most suspects to return, 1 if no entry may be passed; then the ids
--- to skip. A consumer that tracks jobs adds 'track LIFETIME CEILING', as for track.lua.
+-- to skip, and 'not-last' to skip the entries with one attempt left after a failed one.
+-- A consumer that tracks jobs adds 'track LIFETIME CEILING', as for track.lua.
 -- Reply: {cursor, {{id, deliveries, fields}...}, {dead-lettered ids}, {trimmed ids}}, or {'fenced'}.
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[3], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
 local g, me, from, page = ARGV[1], ARGV[2], ARGV[5], tonumber(ARGV[8])
@@ -59,7 +60,7 @@ for i, p in ipairs(list) do
       elseif ordered then cursor = id; break end -- refused: it stays pending, and nothing may pass it
     elseif had >= tonumber(ARGV[10]) and room == 0 then
       if ordered then cursor = id; break end
-    else
+    elseif not (hand['not-last'] and had + before > 0 and had + before + 1 == tonumber(ARGV[9])) then
       if had >= tonumber(ARGV[10]) then room = room - 1 end
       redis.call('XCLAIM', KEYS[1], g, me, 0, id, 'RETRYCOUNT', from == me and n or n + 1, 'JUSTID')
       got[#got + 1] = { id, had + 1, #e[2] > 500000 and fold(e[2]) or e[2] }

@@ -33,6 +33,6 @@ pub(crate) use subscriptions::{InFlight, Subscriptions, deliveries_of};
 #[cfg(feature = "metrics")]
 pub(crate) use tally::Holdings;
 pub(crate) use tally::{Counted, Tally};
-pub(crate) use throttle::{Circumstances, Throttle};
+pub(crate) use throttle::Throttle;
 pub(crate) use trim::report_trim;
 pub(crate) use window::Window;

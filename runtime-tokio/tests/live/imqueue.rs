@@ -168,9 +168,11 @@ async fn flota_receives_every_message_from_an_imqueue_service() {
         assert_eq!(peer.hear(), json!({ "sent": MANY }));
         within(mails.close(Duration::from_secs(1))).await.unwrap();
         for broker in &fleet.brokers {
-            let left = broker.ask(&["KEYS", "*Flota*"]);
+            let mut left = broker.ask(&["KEYS", "*Flota*"]);
+            left.iter().for_each(|key| assert_ne!(broker.text(&["PTTL", key]), "-1", "{key} must expire"));
+            // Only one of the brokers has it.
+            left.retain(|key| key != "streaming:mq:list:imq:Flota:success");
             assert_eq!(left, ["streaming:mq:list:imq:Flota:consumers:left"], "{options:?}");
-            assert_ne!(broker.text(&["PTTL", &left[0]]), "-1", "the record of the stop must expire");
         }
     }
 }

@@ -152,6 +152,8 @@ async fn use_controls(client: &Client, server: &Redis) -> BTreeSet<String> {
 async fn use_list(client: &Client, server: &Redis) -> BTreeSet<String> {
     let list = client.list("q");
     let mut mails = list.subscribe().await.unwrap();
+    list.push("done").await.unwrap();
+    mails.next().await.unwrap().done().await.unwrap();
     list.push("rejected").await.unwrap();
     let mail = mails.next().await.unwrap();
     let seen = eventually(|| keys(server), |keys| keys.contains("streaming:mq:list:imq:q:consumers")).await;

@@ -114,7 +114,7 @@ class Group(Generic[T]):
 
     def _decode(self, call: Call, details: Any, body: bytes) -> Job[T]:
         job: Job[T] = Job(self._codec.decode(body))
-        job.id, job.key, headers, job.attempt, job.partition, fence = details
+        job.id, job.key, headers, job.attempt, job.partition, fence, job._is_last_attempt = details
         job.topic, job.group, job._call = self._topic, self.name, call
         if headers:
             job.headers = to_headers(headers)

@@ -94,6 +94,7 @@ class Job(_Handled[T]):
     partition: int = 0
     fence: Fence | None = None
     """Set if the group has exclusive partitions."""
+    _is_last_attempt = False
 
     def progress(self, percent: float) -> None:
         """Sets the progress in the job's status, from 0 to 100. A group with `track` stores it once a second."""

@@ -67,16 +67,16 @@ use crate::sync::Arc;
 ///
 /// # Failing workers
 ///
-/// A consumer that fails 8 different messages in a row pauses between messages until one succeeds, unless
-/// [`slow_when_failing`](crate::options::Options::slow_when_failing) is off. List consumers and servers do the same,
-/// and a server pauses for at most 2 s.
+/// A consumer counts as broken if it has failed 8 times in a row while another consumer has succeeded, unless
+/// [`slow_when_failing`](crate::options::Options::slow_when_failing) is off. A retry with its own delay is no failure here.
+/// List consumers and servers follow the same rule.
 ///
-/// - If other workers take the messages, the pauses double from 100 ms to 30 s. A failure is retried at once and uses
-///   no attempt if another worker is busy, or if this worker was also the last to fail that message. During a pause of
-///   more than 1 s, other workers get its exclusive partitions.
-/// - If no other worker takes the messages, or others fail them too, the worker fails up to 256 messages between pauses
-///   of 1 s, so that a bad backlog still reaches the dead letters.
+/// - A broken consumer pauses after each failure, and then tries one message. The pauses double from 100 ms to 30 s, or to
+///   2 s for a server. A pause ends early when no other consumer has succeeded for about a second.
+/// - For up to a minute after another's success, it releases each message that has used all attempts but one.
+/// - In an [exclusive](Self::partitioned) group, it pauses only for such a message, from 5 to 30 s, and gives up its partitions.
 /// - If the group often has streaks of failures between successes, the streak that starts a pause grows to match.
+/// - A consumer that mostly succeeds says so with one `SET`, at most every 400 ms.
 #[derive(Clone, Debug)]
 #[must_use = "a group consumes nothing until you call `run` or `subscribe`"]
 pub struct Group {
@@ -368,8 +368,9 @@ impl Group {
     /// If the topic or group name is invalid, the client has too many subscriptions, or the client is closed.
     pub async fn subscribe(&self) -> Result<Subscription, Error> {
         let bounds = self.pooled_handlers().for_stream();
-        let source = self.sub(bounds.in_flight)?.into();
-        Ok(Subscription { jobs: Jobs::open(self.topic.client(), source, bounds, self.origin()).await? })
+        let sub = self.sub(bounds.in_flight)?;
+        let origin = self.origin(Some(&sub));
+        Ok(Subscription { jobs: Jobs::open(self.topic.client(), sub.into(), bounds, origin).await? })
     }
 
     /// Builds the engine's description of this subscription.
@@ -407,12 +408,14 @@ impl Group {
     }
 
     fn plan(&self, bounds: Bounds) -> Plan {
-        self.handlers.plan(self.topic.client(), self.sub(bounds.in_flight).map(Source::Topic), bounds, self.origin())
+        let sub = self.sub(bounds.in_flight);
+        let origin = self.origin(sub.as_ref().ok());
+        self.handlers.plan(self.topic.client(), sub.map(Source::Topic), bounds, origin)
     }
 
-    fn origin(&self) -> Arc<Origin> {
+    fn origin(&self, sub: Option<&Sub>) -> Arc<Origin> {
         let (inbox, topic) = (self.topic.client().inbox(), self.topic.shared_name());
-        Origin::controlled(inbox, topic, Arc::clone(&self.name), self.controls.open())
+        Origin::controlled(inbox, topic, Arc::clone(&self.name), self.controls.open(), sub.cloned())
     }
 }
 

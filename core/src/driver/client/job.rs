@@ -22,7 +22,7 @@ use crate::driver::message::{Completion, Decision, Mailbox, Message};
 use crate::driver::telemetry::Handling;
 use crate::id::{BrokerId, DeliveryId};
 use crate::name::MessageId;
-use crate::op::{Settled, Verdict};
+use crate::op::{Settled, Sub, Verdict};
 use crate::output::Delivery;
 use crate::reply::StreamId;
 use crate::sync::Arc;
@@ -35,13 +35,15 @@ pub(crate) struct Origin {
     pub(crate) topic: Arc<str>,
     pub(crate) group: Arc<str>,
     pub(in crate::driver) controls: Option<Controlled>,
+    /// `None` for a list queue or a service.
+    spec: Option<Sub>,
     /// Counts the decisions that can pause the subscription. It wraps around.
     failures: AtomicU32,
 }
 
 impl Origin {
     pub(super) fn new(inbox: &Arc<Mailbox>, topic: &Arc<str>, group: Arc<str>) -> Arc<Self> {
-        Self::controlled(inbox, topic, group, None)
+        Self::controlled(inbox, topic, group, None, None)
     }
 
     pub(super) fn controlled(
@@ -49,12 +51,14 @@ impl Origin {
         topic: &Arc<str>,
         group: Arc<str>,
         controls: Option<Controlled>,
+        spec: Option<Sub>,
     ) -> Arc<Self> {
         Arc::new(Self {
             inbox: Arc::clone(inbox),
             topic: Arc::clone(topic),
             group,
             controls,
+            spec,
             failures: AtomicU32::new(0),
         })
     }
@@ -283,6 +287,12 @@ impl Job {
         self.delivery.attempt
     }
 
+    /// Returns whether a failure of this [attempt](Self::attempt) makes the message a dead letter.
+    #[must_use]
+    pub fn is_last_attempt(&self) -> bool {
+        self.origin.spec.as_ref().is_some_and(|spec| spec.is_last_attempt(self.attempt()))
+    }
+
     /// Returns how many times this stream entry has been delivered to the group, including this time. A retry creates a
     /// new entry, so use [`attempt`](Self::attempt) for the total.
     #[must_use]
@@ -399,7 +409,7 @@ impl Job {
         });
         let delivery = self.delivery.delivery;
         let settle = |ticket| Message::Settle { delivery, decision, in_runner, ticket: Some(ticket) };
-        let receipt = Receipt { ticket: self.origin.inbox.push_with_ticket(settle), is_waived: false };
+        let receipt = Receipt { ticket: self.origin.inbox.push_with_ticket(settle) };
         if may_pause {
             self.origin.failures.fetch_add(1, Ordering::Release);
         }
@@ -454,15 +464,14 @@ impl fmt::Debug for Job {
 /// such a timeout, further receipts for that broker resolve as unconfirmed immediately, until the broker replies.
 pub struct Receipt {
     ticket: inbox::Receipt<Message, Completion>,
-    is_waived: bool,
 }
 
 impl Receipt {
-    /// Returns whether the receipt has resolved for a retry that used no attempt, because this worker is
-    /// [failing](crate::options::Options::slow_when_failing) and others are not. Await `&mut receipt` first.
+    /// Returns `false`, because a retry always uses an attempt.
+    #[cfg_attr(not(semver_checks), doc(hidden))]
     #[must_use]
     pub fn is_attempt_waived(&self) -> bool {
-        self.is_waived
+        false
     }
 }
 
@@ -472,10 +481,6 @@ impl Future for Receipt {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         match ready!(Pin::new(&mut self.ticket).poll(cx)) {
             Ok(Completion::Settled(settled)) => Poll::Ready(Ok(settled)),
-            Ok(Completion::Waived(settled)) => {
-                self.is_waived = true;
-                Poll::Ready(Ok(settled))
-            }
             _ => Poll::Ready(Err(Stopped)),
         }
     }

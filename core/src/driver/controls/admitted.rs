@@ -17,7 +17,7 @@ use crate::diagnostic::Diagnostic;
 use crate::driver::message::{Decision, Queue};
 use crate::id::{BrokerId, DeliveryId};
 use crate::name::MessageId;
-use crate::op::Verdict;
+use crate::op::{Sub, Verdict};
 use crate::sync::Arc;
 use crate::time::Mono;
 use crate::topic::run::Run;
@@ -82,17 +82,15 @@ impl Job {
     }
 
     /// The state and the text that a decision leaves in the record.
-    fn outcome(&self, decision: &Decision, max_deliveries: u32) -> (&'static str, Bytes) {
+    fn outcome(&self, decision: &Decision, spec: &Sub) -> (&'static str, Bytes) {
         let text = |reason: &str| Bytes::copy_from_slice(&reason.as_bytes()[..reason.len().min(MAX_TEXT)]);
         match decision {
             Decision::Verdict(Verdict::Done | Verdict::Answer(_)) => ("done", self.result.clone()),
             Decision::Verdict(Verdict::Reject { reason }) => ("dead", text(reason)),
-            Decision::Verdict(Verdict::Retry { reason, .. }) if self.attempt >= max_deliveries => {
+            Decision::Verdict(Verdict::Retry { reason, .. }) if spec.is_last_attempt(self.attempt) => {
                 ("dead", text(reason))
             }
-            Decision::Verdict(Verdict::Retry { reason, .. })
-            | Decision::Waive(Verdict::Retry { reason, .. })
-            | Decision::Pause(reason) => ("retrying", text(reason)),
+            Decision::Verdict(Verdict::Retry { reason, .. }) | Decision::Pause(reason) => ("retrying", text(reason)),
             _ => ("retrying", Bytes::new()),
         }
     }
@@ -172,7 +170,7 @@ impl Admitted {
             Some(Interruption::Cancelled) => (Decision::Skip, ("cancelled", Bytes::new())),
             Some(Interruption::PermitLost) => (Decision::Verdict(UNSTARTED), ("retrying", Bytes::new())),
             None => {
-                let outcome = job.id.map(|_| job.outcome(&decision, self.source.spec.max_deliveries));
+                let outcome = job.id.map(|_| job.outcome(&decision, &self.source.spec));
                 (decision, outcome.unwrap_or_default())
             }
         };
@@ -275,7 +273,7 @@ impl Admitted {
 fn wait_of(decision: &Decision) -> Option<Duration> {
     match decision {
         Decision::Snooze(after) => Some(*after),
-        Decision::Verdict(Verdict::Retry { after, .. }) | Decision::Waive(Verdict::Retry { after, .. }) => *after,
+        Decision::Verdict(Verdict::Retry { after, .. }) => *after,
         _ => Some(Duration::ZERO),
     }
 }

@@ -7,6 +7,7 @@ mod gated;
 mod lingering;
 mod receipts;
 mod subscribers;
+mod success_mark;
 #[cfg(all(test, not(loom)))]
 mod tests;
 mod trouble;
@@ -292,7 +293,9 @@ impl Front {
         if self.failures.deadline().is_some_and(|at| at <= now.mono) {
             self.summarise_failures();
         }
-        self.end_pauses(engine, now);
+        if self.troubles.deadline().is_some_and(|at| at <= now.mono) {
+            self.advance_troubles(engine, now);
+        }
         while let Some((sub, delivery)) = self.lingering.next_overdue(now.mono) {
             self.on_overdue(sub, delivery, now.mono);
         }
@@ -380,6 +383,9 @@ impl Front {
                     return gates.on_done(engine, now, op, result);
                 }
                 let pending = self.pending.ops.remove(op);
+                if pending.is_none() && self.on_mark_reply(engine, now, op, &result) {
+                    return;
+                }
                 // A command has finished even if its reply is an error, which lookups expect for a missing key.
                 if result.is_err() && !matches!((&pending, &result), (Some((.., true)), Err(OpError::Refused(_)))) {
                     self.count_failed(1);
@@ -400,14 +406,14 @@ impl Front {
             }
             Event::Delivery(delivery) => self.deliver(engine, now, delivery),
             Event::Settled { delivery, result } => {
-                if let Some((ticket, completion)) = self.receipts.resolve(delivery) {
-                    self.completions.push(ticket, completion(result));
+                if let Some(ticket) = self.receipts.resolve(delivery) {
+                    self.completions.push(ticket, Completion::Settled(result));
                 }
             }
             Event::Overdue { sub, delivery } => self.on_overdue(sub, delivery, now.mono),
             Event::Fenced { sub, delivery } => self.fenced(engine, now, sub, delivery),
             Event::Partition(change) => self.emit(engine, now, &FleetEvent::Partition((*change).into())),
-            Event::Unsubscribed { sub } => self.unsubscribed(sub, now.mono),
+            Event::Unsubscribed { sub } => self.unsubscribed(engine, now, sub),
             Event::Broker(change) => {
                 self.on_fleet_changed(engine, now.mono);
                 self.emit(engine, now, &FleetEvent::Broker((*change).into()));

@@ -44,8 +44,6 @@ pub(super) struct Census {
     sent: Option<Mono>,
     /// The number of takeovers that await a reply.
     takeovers: u32,
-    /// The number of servers in the last census.
-    servers: i64,
     pace: Option<Pace>,
 }
 
@@ -65,11 +63,6 @@ struct Pace {
 }
 
 impl Census {
-    /// Whether the last census found no other server.
-    pub(super) fn is_lone(&self) -> bool {
-        self.servers == 1
-    }
-
     /// When the next check is due, or `None` if the server must poll. `polled` is the last heartbeat of a poll.
     pub(super) fn next_check(&self, polled: Option<Mono>, has_credit: bool, now: Mono) -> Option<Mono> {
         let (pace, polled) = self.pace.zip(polled)?;
@@ -133,7 +126,6 @@ impl Server {
         let mut parts = reply.view().items().into_iter().flatten();
         let mut number = || parts.next().and_then(View::as_int);
         let (Some(server_ms), Some(servers), Some(left_ms)) = (number(), number(), number()) else { return };
-        state.census.servers = servers;
         if now.since(sent) > MAX_ROUND_TRIP {
             return;
         }

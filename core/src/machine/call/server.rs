@@ -22,8 +22,8 @@ use crate::output::{Event, Warning};
 use crate::reply::Reply;
 use crate::rng::{Purpose, Rng, Seed};
 use crate::session::{
-    Agenda, Circumstances, Contact, Counted, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Tally, Throttle,
-    Window, deliveries_of,
+    Agenda, Contact, Counted, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Tally, Throttle, Window,
+    deliveries_of,
 };
 use crate::time::Mono;
 
@@ -79,8 +79,6 @@ pub(super) struct Held {
     /// The caller's id for the call.
     pub(super) id: Option<String>,
     pub(super) since: Mono,
-    /// The request was in its list before the read began.
-    had_waited: bool,
     /// A handler has started on the request.
     started: bool,
 }
@@ -190,15 +188,9 @@ impl Servers {
         if let Some(server) = self.subs.mark(sub)
             && server.window.as_mut().is_some_and(|window| window.throttle(throttle))
         {
-            // A poll shows whether requests have waited during the pause.
+            // A poll finds the requests that have arrived during the pause.
             server.sessions.iter_mut().for_each(|state| state.found = true);
         }
-    }
-
-    pub(crate) fn circumstances(&self, delivery: DeliveryId) -> Option<Circumstances> {
-        let held = self.subs.deliveries().get(delivery)?;
-        let is_lone = self.subs.get(held.sub)?.sessions.iter().all(|state| state.census.is_lone());
-        Some(Circumstances { message: None, attempt: 1, is_unwanted: is_lone || held.had_waited, has_busy_peer: false })
     }
 
     /// The subscription and the broker of an unsettled delivery.
@@ -471,15 +463,8 @@ impl InFlight for Held {
 }
 
 impl Held {
-    pub(super) fn new(
-        sub: SubId,
-        broker: BrokerId,
-        request: Bytes,
-        to: (Key, Option<String>),
-        since: Mono,
-        had_waited: bool,
-    ) -> Self {
-        Self { sub, broker, request, reply_to: to.0, id: to.1, since, had_waited, started: false }
+    pub(super) fn new(sub: SubId, broker: BrokerId, request: Bytes, to: (Key, Option<String>), since: Mono) -> Self {
+        Self { sub, broker, request, reply_to: to.0, id: to.1, since, started: false }
     }
 }
 

@@ -460,7 +460,7 @@ impl Server {
         let names: Vec<_> = envelope.headers.iter().map(|(name, _)| format!("h:{name}")).collect();
         let fields = fields.chain(names.iter().zip(&envelope.headers).map(|(name, (_, value))| (&**name, &**value)));
         let fields = [("payload", &*body)].into_iter().chain(fields.map(|(name, value)| (name, value.as_bytes())));
-        let held = Held::new(self.id, broker, request, (reply_to.into(), envelope.id), cx.now.mono, !fresh);
+        let held = Held::new(self.id, broker, request, (reply_to.into(), envelope.id), cx.now.mono);
         self.credit.on_delivered();
         self.held_bytes += held.request.len();
         if let Some(window) = &mut self.window {

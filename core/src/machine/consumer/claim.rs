@@ -329,7 +329,7 @@ impl Consumer {
             Arg::Int(i64::try_from(job.min_idle_ms).unwrap_or(i64::MAX)),
             Arg::Text(job.cursor.clone()),
             page.into(),
-            self.spec.max_deliveries.saturating_add(u32::from(cx.mutant(Mutant::LimitOffByOne))).into(),
+            self.spec.max_deliveries.into(),
             SUSPECT_FROM.into(),
             job.suspects.into(),
             if self.spec.order == Order::None { "" } else { "1" }.into()
@@ -337,6 +337,7 @@ impl Consumer {
         if !cx.mutant(Mutant::ClaimOwnInHand) {
             args.extend(self.ids_to_skip(at, &job, deliveries).into_iter().map(Arg::Id));
         }
+        args.extend(self.leaves_last_attempts.then(|| "not-last".into()));
         args.extend(self.tracking_arg(cx.now.mono));
         if let Some(reader) = self.readers.get_mut(at) {
             reader.claims.running = Some(job);

@@ -97,9 +97,8 @@ impl Crowd {
         self.size >= CROWD
     }
 
-    /// Whether the last scan listed no other consumer.
-    pub(super) fn is_lone(&self) -> bool {
-        self.size == 1
+    pub(super) fn size(&self) -> usize {
+        self.size
     }
 
     pub(super) fn is_member(&self) -> bool {

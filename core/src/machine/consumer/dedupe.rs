@@ -28,7 +28,7 @@ use core::cmp::Reverse;
 use core::time::Duration;
 
 use super::streams::partition_of;
-use super::{Charge, Consumer, Deliveries, Held};
+use super::{Consumer, Deliveries, Held};
 use crate::command::{Arg, By, Command, Eval};
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect, Route, TopicTag};
@@ -183,7 +183,7 @@ impl Consumer {
     /// Frees the id of a tracked job that a verdict dead-letters, so that the next run of its name starts at once.
     pub(super) fn unlock_if_dead(&mut self, id: DeliveryId, held: &Held, verdict: &Verdict) {
         let (Some(dedupe), Some(_)) = (&mut self.dedupe, self.tracks_for) else { return };
-        let is_last = held.attempt >= self.spec.max_deliveries && held.charge != Charge::Waived;
+        let is_last = held.is_exhausted_by(verdict, &self.spec);
         if matches!(verdict, Verdict::Reject { .. }) || (is_last && matches!(verdict, Verdict::Retry { .. })) {
             dedupe.unlock(id);
         }

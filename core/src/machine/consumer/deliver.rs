@@ -5,14 +5,16 @@ use alloc::sync::Arc;
 use super::claim;
 use super::exclusive::Ownership;
 use super::streams::{is_retry_stream, partition_of};
-use super::throttle::WAITED_MS;
 use super::{Charge, Consumer, Deliveries, Held, Location};
 use crate::effect::Cx;
 use crate::key::is_adopted;
 use crate::mutant::Mutant;
 use crate::output::{Delivery, Event, Warning};
-use crate::reply::{Entries, StreamId};
+use crate::reply::Entries;
 use crate::topic::expires::has_expired;
+
+/// An idle consumer would have read an entry within this time, in milliseconds.
+pub(super) const WAITED_MS: u64 = 500;
 
 /// The command that has returned a batch.
 #[derive(Clone, Copy)]
@@ -110,8 +112,6 @@ impl Consumer {
         let before = if retry { delivered_before(batch, index) } else { 0 };
         let attempt = count.saturating_add(before);
         let entry = batch.id(index);
-        let origin =
-            if retry { batch.field(index, b"origin").and_then(StreamId::parse).unwrap_or(entry) } else { entry };
         // The ids are in the future if the server's clock was ahead.
         let had_waited = reader.session.server_ms(cx.now.mono).unsigned_abs().abs_diff(entry.ms) >= WAITED_MS;
         if cx.mutant(Mutant::AckAtDelivery) {
@@ -125,11 +125,11 @@ impl Consumer {
             reader: at,
             stream,
             entry,
-            origin: origin.ms.rotate_left(20) ^ origin.seq,
             had_waited,
             deliveries: count,
             attempt,
             bytes,
+            was_interrupted: count > 1,
             suspect,
             started: false,
             charge: Charge::Usual,

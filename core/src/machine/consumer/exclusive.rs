@@ -181,9 +181,9 @@ impl Reader {
         self.leases.as_ref().map_or(self.exclusive, |leases| leases.partitions.is_empty())
     }
 
-    /// Whether another member takes a share of the exclusive partitions.
-    pub(super) fn shares_partitions(&self) -> bool {
-        self.leases.as_ref().is_some_and(|leases| leases.lease.sharing().2 > 1)
+    /// The number of consumers in the group on this broker, as last seen.
+    pub(super) fn members(&self) -> usize {
+        self.leases.as_ref().map_or(self.crowd.size(), |leases| leases.lease.sharing().2 as usize)
     }
 
     /// Handles a command that the server refused because the token does not match the partition's owner.

@@ -25,6 +25,14 @@ impl Consumers {
         self.subs.deliveries().get(delivery).is_some_and(|held| held.had_waited)
     }
 
+    pub(crate) fn is_last_attempt(&self, delivery: &Delivery) -> bool {
+        self.subs.get(delivery.sub).is_some_and(|consumer| consumer.spec.is_last_attempt(delivery.attempt))
+    }
+
+    pub(crate) fn was_interrupted(&self, delivery: DeliveryId) -> bool {
+        self.subs.deliveries().get(delivery).is_some_and(|held| held.was_interrupted)
+    }
+
     pub(crate) fn is_paused(&self, sub: SubId) -> bool {
         self.subs.get(sub).is_some_and(|consumer| consumer.paused)
     }

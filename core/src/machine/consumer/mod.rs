@@ -102,6 +102,8 @@ struct Consumer {
     readers: Readers,
     credit: Credit,
     prefetch: Prefetcher,
+    /// Claims skip the entries that have one attempt left; see [`Throttle`](crate::session::Throttle).
+    leaves_last_attempts: bool,
     shortage: shortage::Shortage,
     /// The number of [suspects](claim::SUSPECT_FROM) in flight.
     suspects: u32,
@@ -143,9 +145,8 @@ struct Held {
     reader: u32,
     stream: u16,
     entry: StreamId,
-    /// A hash of the id of the message's first entry.
-    origin: u64,
-    /// The entry had been on the broker for [`WAITED_MS`](throttle::WAITED_MS) when it was fetched.
+    /// The entry had been on the broker for [`WAITED_MS`](deliver::WAITED_MS) when it was fetched.
+    #[cfg_attr(not(feature = "std"), allow(dead_code, reason = "only the driver reads it"))]
     had_waited: bool,
     /// How often this stream entry has been delivered.
     deliveries: u32,
@@ -155,6 +156,9 @@ struct Held {
     attempt: u32,
     /// The size of the entry.
     bytes: u32,
+    /// The previous attempt has ended without a verdict, as in a crash.
+    #[cfg_attr(not(feature = "std"), allow(dead_code, reason = "only the driver reads it"))]
+    was_interrupted: bool,
     suspect: bool,
     started: bool,
     charge: Charge,
@@ -174,8 +178,16 @@ enum Charge {
     Usual,
     /// An interruption uses one too. Otherwise a handler that cannot be cancelled would get its message for ever.
     Always,
-    /// A retry uses none.
-    Waived,
+    /// A retry uses none, because the message is only postponed.
+    Snoozed,
+}
+
+impl Held {
+    /// Whether `verdict` leaves the message without a further attempt.
+    fn is_exhausted_by(&self, verdict: &Verdict, spec: &Sub) -> bool {
+        let uses_attempt = matches!(verdict, Verdict::Retry { .. } | Verdict::Release { started: true });
+        uses_attempt && self.charge != Charge::Snoozed && spec.is_last_attempt(self.attempt)
+    }
 }
 
 /// The messages in flight of all topic subscriptions.
@@ -214,7 +226,7 @@ impl Consumers {
         let claim_idle = spec.claim_idle.max(MIN_PERIOD);
         let claim_period = spec.claim_period.max(MIN_PERIOD);
         // With a limit of zero, a message whose read reply was lost would be dead-lettered without reaching a handler.
-        let max_deliveries = spec.max_deliveries.max(1);
+        let max_deliveries = spec.max_deliveries.max(1).saturating_add(cx.mutant(Mutant::LimitOffByOne).into());
         let spec = Sub { claim_idle, claim_period, max_deliveries, ..spec };
         let spec = if cx.mutant(Mutant::GroupPerProcess) {
             Sub { group: alloc::format!("{}.{}", spec.group, self.name).into(), ..spec }
@@ -266,8 +278,8 @@ impl Consumers {
     }
 
     /// Makes the retry of a delivery use no attempt.
-    pub(crate) fn waive_attempt(&mut self, delivery: DeliveryId) {
-        self.subs.deliveries_mut().get_mut(delivery).into_iter().for_each(|held| held.charge = Charge::Waived);
+    pub(crate) fn mark_snoozed(&mut self, delivery: DeliveryId) {
+        self.subs.deliveries_mut().get_mut(delivery).into_iter().for_each(|held| held.charge = Charge::Snoozed);
     }
 
     pub(crate) fn settle(
@@ -297,7 +309,7 @@ impl Consumers {
         if redelivery == Redelivery::InQueue {
             consumer.retry_in_queue(id, held, &verdict, confirm, deliveries, cx);
         } else {
-            let started = held.charge != Charge::Waived;
+            let started = held.charge != Charge::Snoozed;
             let verdict = if redelivery == Redelivery::ViaBroker { verdict } else { Verdict::Release { started } };
             consumer.unlock_if_dead(id, &held, &verdict);
             consumer.note_verdict(id, &verdict);
@@ -545,6 +557,7 @@ impl Consumer {
             readers: Readers::default(),
             credit: Credit::default(),
             prefetch: Prefetcher::default(),
+            leaves_last_attempts: false,
             shortage: shortage::Shortage::default(),
             suspects: 0,
             dirty: flush::Dirty::default(),

@@ -282,9 +282,7 @@ impl Consumer {
         // overtake it.
         let ordered = held.queue.is_some() && self.spec.order != Order::None;
         let back = matches!(verdict, Verdict::Release { .. }) && ordered;
-        let counts = !matches!(verdict, Verdict::Release { started: false }) && held.charge != Charge::Waived;
-        let last = counts && held.attempt >= self.spec.max_deliveries;
-        if !(retries || back) || last || held.fenced {
+        if !(retries || back) || held.is_exhausted_by(verdict, &self.spec) || held.fenced {
             self.queues.delivered.remove(&id);
             return Redelivery::ViaBroker;
         }
@@ -311,7 +309,7 @@ impl Consumer {
         let Some(mut delivery) = self.queues.delivered.remove(&id) else { return };
         let (after, counts) = match verdict {
             Verdict::Retry { after, .. } => {
-                (after.unwrap_or_else(|| self.retry_delay(held.attempt)), held.charge != Charge::Waived)
+                (after.unwrap_or_else(|| self.retry_delay(held.attempt)), held.charge != Charge::Snoozed)
             }
             Verdict::Release { started } => (self.spec.retry_base, *started),
             Verdict::Done | Verdict::Answer(_) | Verdict::Reject { .. } => return,
@@ -323,6 +321,7 @@ impl Consumer {
         let again = deliveries.insert(Held {
             deliveries: count,
             attempt,
+            was_interrupted: held.was_interrupted && matches!(verdict, Verdict::Release { .. }),
             started: counts,
             charge: Charge::Usual,
             location: Location::AwaitingRetry,

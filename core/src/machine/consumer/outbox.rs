@@ -152,7 +152,7 @@ impl Consumer {
     /// Schedules a retry for a duplicate whose other copy is in flight. It uses no attempt.
     pub(super) fn postpone(&mut self, id: DeliveryId, held: Held, after: Duration, cx: &mut Cx<'_>) {
         let verdict = Verdict::Retry { reason: "".into(), after: Some(after) };
-        self.settle(id, &Held { charge: Charge::Waived, ..held }, verdict, false, cx);
+        self.settle(id, &Held { charge: Charge::Snoozed, ..held }, verdict, false, cx);
     }
 
     /// Frees a message's credit and queues its settlement. If `confirm` is set, [`Event::Settled`] follows.
@@ -181,8 +181,7 @@ impl Consumer {
             };
         }
         let (stream, entry) = (held.stream, held.entry);
-        let limit = self.spec.max_deliveries.saturating_add(u32::from(cx.mutant(Mutant::LimitOffByOne)));
-        let is_last = held.attempt >= limit && held.charge != Charge::Waived;
+        let is_last = held.is_exhausted_by(&verdict, &self.spec);
         let verdict = match verdict {
             Verdict::Reject { .. } if cx.mutant(Mutant::DeadLetterSkipped) => Verdict::Done,
             Verdict::Retry { .. } if is_last && cx.mutant(Mutant::DeadLetterSkipped) => Verdict::Done,

@@ -40,8 +40,6 @@ pub(super) struct Scan {
 struct Findings {
     /// Entries pending with other consumers.
     elsewhere: u64,
-    /// Some of them are with a consumer that seems alive.
-    is_any_busy: bool,
     /// Entries pending with this consumer that it did not know of, and [`Scan::fetched`] at that time.
     unexplained: (u64, u64),
 }
@@ -71,10 +69,6 @@ impl Scan {
 
     pub(super) fn age(&self, now: Mono) -> Duration {
         now.since(self.began)
-    }
-
-    pub(super) fn found_busy_consumer(&self) -> bool {
-        self.streams.iter().any(|found| found.is_any_busy)
     }
 
     pub(super) fn found_pending_elsewhere(&self) -> bool {
@@ -152,7 +146,7 @@ impl Consumer {
             return;
         }
         let (mut reap, mut claims, mut names, mut is_listed) = (false, false, 0, false);
-        let (mut elsewhere, mut own_pending, mut is_any_busy) = (0, 0, false);
+        let (mut elsewhere, mut own_pending) = (0, 0);
         for consumer in reply.view().items().into_iter().flatten() {
             let Some((name, pending, idle_ms)) = read_consumer(consumer) else { continue };
             // Names such as `@free` are placeholders.
@@ -169,7 +163,6 @@ impl Consumer {
             // Other programs' workers renew nothing, and one that keeps reading may have given up on an entry. Most of
             // these claims find nothing, so they raise no alarm.
             if is_adopted && !is_excused && ![FREE, WAITING].contains(&name) && !is_consumer_name(name) {
-                is_any_busy = true;
                 reader.claims.enqueue(Job::new(stream, name.into(), claim_idle_ms));
                 claims |= u64::try_from(idle_ms).unwrap_or(0) >= claim_idle_ms;
                 continue;
@@ -180,10 +173,7 @@ impl Consumer {
                 // This member owns the partition. A former owner's read arrived after its lease had expired.
                 _ if exclusive => 0,
                 // The consumer has read or renewed recently, or has not had the time to reconnect.
-                _ if is_excused || u64::try_from(idle_ms).unwrap_or(0) < claim_idle_ms => {
-                    is_any_busy = true;
-                    continue;
-                }
+                _ if is_excused || u64::try_from(idle_ms).unwrap_or(0) < claim_idle_ms => continue,
                 _ => claim_idle_ms,
             };
             if !cx.mutant(Mutant::ClaimNever) {
@@ -192,7 +182,7 @@ impl Consumer {
             }
         }
         if let Some(found) = reader.scan.streams.get_mut(stream as usize) {
-            (found.elsewhere, found.is_any_busy) = (elsewhere, is_any_busy);
+            found.elsewhere = elsewhere;
         }
         if claims {
             self.raise_alarm(at, cx);

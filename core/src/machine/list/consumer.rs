@@ -19,8 +19,7 @@ use crate::output::Event;
 use crate::reply::Reply;
 use crate::rng::{Purpose, Rng, Seed};
 use crate::session::{
-    Agenda, Circumstances, Contact, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Tally, Throttle, Window,
-    deliveries_of,
+    Agenda, Contact, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Tally, Throttle, Window, deliveries_of,
 };
 use crate::time::Mono;
 
@@ -73,10 +72,6 @@ pub(super) struct Held {
     pub(super) reader: u32,
     pub(super) location: Location,
     pub(super) bytes: u64,
-    /// A hash of the start of the envelope, which has the message's id.
-    message: u64,
-    /// The message was in the queue before the read began.
-    had_waited: bool,
     /// A handler has started on the message.
     started: bool,
 }
@@ -197,22 +192,9 @@ impl Lists {
     }
 
     pub(crate) fn throttle(&mut self, sub: SubId, throttle: Throttle) {
-        if let Some(consumer) = self.subs.mark(sub)
-            && consumer.window.as_mut().is_some_and(|window| window.throttle(throttle))
-        {
-            // A read that does not block shows whether messages have waited during the pause.
-            consumer.readers.iter_mut().for_each(|reader| reader.found = true);
+        if let Some(window) = self.subs.mark(sub).and_then(|consumer| consumer.window.as_mut()) {
+            window.throttle(throttle);
         }
-    }
-
-    pub(crate) fn circumstances(&self, delivery: DeliveryId) -> Option<Circumstances> {
-        let held = self.subs.deliveries().get(delivery)?;
-        Some(Circumstances {
-            message: Some(held.message),
-            attempt: 1,
-            is_unwanted: held.had_waited,
-            has_busy_peer: false,
-        })
     }
 
     /// The subscription and the broker of an unsettled delivery.
@@ -482,12 +464,7 @@ impl InFlight for Held {
 }
 
 impl Held {
-    pub(super) fn new(sub: SubId, reader: u32, location: Location, value: &[u8], had_waited: bool) -> Self {
-        let (words, _) = value.as_chunks::<8>();
-        let mix = |hash: u64, word: &[u8; 8]| {
-            (hash.rotate_left(5) ^ u64::from_le_bytes(*word)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
-        };
-        let message = words.iter().take(8).fold(value.len() as u64, mix);
-        Self { sub, reader, location, bytes: value.len() as u64, message, had_waited, started: false }
+    pub(super) fn new(sub: SubId, reader: u32, location: Location, value: &[u8]) -> Self {
+        Self { sub, reader, location, bytes: value.len() as u64, started: false }
     }
 }

@@ -384,7 +384,7 @@ impl Consumer {
             reader.held += 1;
             self.credit.on_delivered();
             let value = batch.field(index, b"").unwrap_or_default();
-            let held = Held::new(self.id, at, location, value, read.kind == ReadKind::Takes);
+            let held = Held::new(self.id, at, location, value);
             if let Some(window) = &mut self.window {
                 window.on_fetched(held.bytes, cx.now.mono);
             }

@@ -27,7 +27,6 @@ from ._backend import Backend
 from ._registry import declared, discover
 from ._results import ID, Call, Result, enqueued_at, from_call, to_json
 
-_MAX_DELIVERIES = 5  # The default of a group.
 _LOGGED = "_flota_logged_by_django"
 _SNOOZE_SECONDS = 10
 _DEPLOY_SECONDS = 24 * 3600
@@ -61,7 +60,7 @@ def _handle(backend: Backend, queue: str, job: flota.Job[Call]) -> dict[str, Any
     result = from_call(backend._bind(declared[call.task], queue, call.run_after), call)
     close_old_connections()
     try:
-        return _attempt(backend, result, job.attempt)
+        return _attempt(backend, result, job)
     finally:
         close_old_connections()
 
@@ -75,18 +74,17 @@ def _postpone(job: flota.Job[Call]) -> None:
     job.snooze(_SNOOZE_SECONDS)
 
 
-def _attempt(backend: Backend, result: Result, attempt: int) -> dict[str, Any]:
+def _attempt(backend: Backend, result: Result, job: flota.Job[Call]) -> dict[str, Any]:
     started, worker_id = timezone.now(), f"{socket.gethostname()}:{os.getpid()}"
     result._set(status=TaskResultStatus.RUNNING, started_at=started, last_attempted_at=started)
-    result._set(worker_ids=["unknown"] * (attempt - 1) + [worker_id])  # Django counts these as the attempts.
+    result._set(worker_ids=["unknown"] * (job.attempt - 1) + [worker_id])  # Django counts these as the attempts.
     # A receiver that fails must not repeat the task.
     task_started.send_robust(type(backend), task_result=result)
     context: list[object] = [TaskContext(task_result=result)] if result.task.takes_context else []
     try:
         value = _checked(result.task.call(*context, *result.args, **result.kwargs))
     except BaseException as error:
-        limit = backend._group_options.get("max_deliveries") or _MAX_DELIVERIES
-        if attempt < limit and not isinstance(verdict_of(error), flota.Reject):
+        if not job._is_last_attempt and not isinstance(verdict_of(error), flota.Reject):
             raise
         path = f"{type(error).__module__}.{type(error).__qualname__}"
         failure = TaskError(exception_class_path=path, traceback=format_exc())

@@ -22,22 +22,15 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) fn new(broker: Option<BrokerId>, decision: &Decision) -> Self {
-        let needs_memory = matches!(
-            decision,
-            Decision::Verdict(Verdict::Retry { .. } | Verdict::Reject { .. })
-                | Decision::Snooze(_)
-                | Decision::Waive(_)
-        );
+        let needs_memory =
+            matches!(decision, Decision::Verdict(Verdict::Retry { .. } | Verdict::Reject { .. }) | Decision::Snooze(_));
         Self { broker, needs_memory }
     }
 }
 
-/// A ticket, and the completion that carries its result.
-pub(super) type Waiter = (Ticket, fn(Settled) -> Completion);
-
 pub(super) struct Receipts {
     /// The ticket is absent once the settlement is overdue.
-    pending: Routes<DeliveryId, (Target, Option<Waiter>)>,
+    pending: Routes<DeliveryId, (Target, Option<Ticket>)>,
     /// Oldest first. Confirmed entries are removed when they reach the front.
     deadlines: VecDeque<(Mono, DeliveryId)>,
     overdue: BTreeMap<Target, usize>,
@@ -53,13 +46,13 @@ impl Receipts {
         self.overdue.contains_key(&target) || self.overdue.contains_key(&Target { needs_memory: false, ..target })
     }
 
-    pub(super) fn insert(&mut self, delivery: DeliveryId, target: Target, ticket: Waiter, deadline: Mono) {
+    pub(super) fn insert(&mut self, delivery: DeliveryId, target: Target, ticket: Ticket, deadline: Mono) {
         self.pending.insert(delivery, (target, Some(ticket)));
         self.deadlines.push_back((deadline, delivery));
     }
 
     /// The engine has a result. Returns the ticket if it still waits.
-    pub(super) fn resolve(&mut self, delivery: DeliveryId) -> Option<Waiter> {
+    pub(super) fn resolve(&mut self, delivery: DeliveryId) -> Option<Ticket> {
         let (target, ticket) = self.pending.remove(delivery)?;
         if ticket.is_none()
             && let Some(count) = self.overdue.remove(&target).filter(|count| *count > 1)
@@ -82,9 +75,9 @@ impl Receipts {
                 if at > now {
                     return;
                 }
-                if let Some((ticket, completion)) = ticket.take() {
+                if let Some(ticket) = ticket.take() {
                     *self.overdue.entry(*target).or_default() += 1;
-                    completions.push(ticket, completion(Settled::unconfirmed()));
+                    completions.push(ticket, Completion::Settled(Settled::unconfirmed()));
                 }
             }
             self.deadlines.pop_front();

@@ -103,12 +103,13 @@ impl Front {
         if let (Some(controls), Source::Topic(sub)) = (controls, &source) {
             self.gates(engine, now.mono).add(engine, (id, sub.clone()), controls, (Arc::clone(&queue), prefetch));
         }
-        let kind = match source {
+        let kind = match &source {
             Source::Topic(sub) if sub.order == Order::None => Kind::Topic,
             Source::Topic(_) => Kind::OrderedTopic,
             Source::List(_) => Kind::List,
             Source::Service(_) => Kind::Service,
         };
+        self.troubles.add(engine, id, &source);
         let subscriber = Subscriber {
             source: name.into(),
             kind,
@@ -149,7 +150,7 @@ impl Front {
 
     /// Stops passing deliveries to the application. The first call sets the end of the grace period.
     pub(super) fn leave(&mut self, engine: &mut Engine, now: Now, sub: SubId, grace_end: Mono) {
-        self.forget_trouble(sub);
+        self.forget_trouble(engine, now, sub);
         if let Some(subscriber) = self.subscribers.get_mut(sub) {
             subscriber.grace_end.get_or_insert(grace_end);
             self.gates.iter_mut().for_each(|gates| gates.leave(sub));
@@ -160,6 +161,10 @@ impl Front {
     }
 
     pub(super) fn deliver(&mut self, engine: &mut Engine, now: Now, delivery: Delivery) {
+        if delivery.attempt > 1 && self.leaves_to_others(engine, now, &delivery) {
+            let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
+            return;
+        }
         let takes = |of: &&mut Subscriber| {
             !of.is_leaving() && (of.kind == Kind::OrderedTopic || !self.troubles.is_paused(delivery.sub))
         };
@@ -203,13 +208,13 @@ impl Front {
         self.gates.iter_mut().for_each(|gates| gates.release(engine, now, sub, Some(delivery)));
     }
 
-    pub(super) fn unsubscribed(&mut self, sub: SubId, now: Mono) {
+    pub(super) fn unsubscribed(&mut self, engine: &mut Engine, now: Now, sub: SubId) {
         self.metrics.unsubscribed(sub);
         self.handlers.remove(sub);
-        self.forget_trouble(sub);
+        self.forget_trouble(engine, now, sub);
         if let Some(subscriber) = self.subscribers.get_mut(sub) {
-            self.ending.push((subscriber.grace_end.unwrap_or(now), sub));
-            self.end_if_finished(sub, now);
+            self.ending.push((subscriber.grace_end.unwrap_or(now.mono), sub));
+            self.end_if_finished(sub, now.mono);
         }
     }
 

@@ -1,36 +1,51 @@
-//! Applies a [`Brake`] to each subscription that has had a failure, and reports why it is slow.
+//! Connects each subscription's [`Brake`] to its verdicts, its [`SuccessMark`] and the engine, and reports why it is slow.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
+use core::mem;
 use core::time::Duration;
 
 use super::Front;
-use super::brake::{Brake, Pauses};
+use super::brake::Brake;
 use super::subscribers::Kind;
+use super::success_mark::SuccessMark;
 use crate::diagnostic::Diagnostic;
 use crate::driver::health::HealthStatus;
 use crate::driver::inbox::Ticket;
-use crate::driver::message::{Completion, Decision, Queue};
+use crate::driver::message::{Completion, Decision, Queue, Source};
 use crate::engine::Engine;
-use crate::id::{DeliveryId, SubId};
+use crate::id::{DeliveryId, OpId, SubId};
+use crate::key::Key;
 use crate::mutant::Mutant;
-use crate::op::Verdict;
+use crate::op::{Mode, OpError, Outcome, Verdict};
+use crate::output::Delivery;
 use crate::session::Throttle;
-use crate::sync::Arc;
 use crate::time::{Mono, Now};
 
 /// Trouble stops affecting health after this time without a new sign, because other workers may take every message.
 const LAPSE: Duration = Duration::from_secs(90);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// Callers wait, and every server may be paused.
+const LONGEST_PAUSE_OF_SERVICE: Duration = Duration::from_secs(2);
 
-/// The subscriptions that have had a failure. Successes cost nothing while there is none.
+/// The subscriptions that take messages.
 pub(super) struct Troubles {
     all: BTreeMap<SubId, Trouble>,
     slows_when_failing: bool,
+    /// The outstanding requests for success marks.
+    requests: BTreeMap<OpId, SubId>,
+    /// No subscription has an earlier deadline.
+    deadline: Mono,
 }
 
 struct Trouble {
+    source: String,
+    is_exclusive: bool,
     brake: Brake,
+    mark: SuccessMark,
+    mark_key: Key,
     /// The throttle that the engine has.
     applied: Throttle,
     /// The last verdict was a pause. Any other shows that the handler runs, but only a success that it works.
@@ -48,16 +63,31 @@ struct Report {
 
 impl Troubles {
     pub(super) fn new(slows_when_failing: bool) -> Self {
-        Self { all: BTreeMap::new(), slows_when_failing }
+        Self { all: BTreeMap::new(), slows_when_failing, requests: BTreeMap::new(), deadline: Mono::NEVER }
+    }
+
+    pub(super) fn add(&mut self, engine: &Engine, sub: SubId, source: &Source) {
+        self.slows_when_failing &= !engine.is_mutant(Mutant::FailingWorkerKeepsSpeed);
+        let trouble = Trouble {
+            source: source.describe(),
+            is_exclusive: matches!(source, Source::Topic(spec) if spec.mode == Mode::Partitioned),
+            brake: Brake::new(if let Source::Service(_) = source { LONGEST_PAUSE_OF_SERVICE } else { LONGEST_PAUSE }),
+            mark: SuccessMark::default(),
+            mark_key: source.success_key(),
+            applied: Throttle::NONE,
+            is_unable: false,
+            report: None,
+            waiting: Vec::new(),
+        };
+        self.all.insert(sub, trouble);
     }
 
     pub(super) fn is_paused(&self, sub: SubId) -> bool {
         self.all.get(&sub).is_some_and(|trouble| trouble.applied.most == 0)
     }
 
-    /// The end of the earliest pause.
     pub(super) fn deadline(&self) -> Option<Mono> {
-        self.all.values().filter_map(|trouble| trouble.brake.paused_until()).min()
+        Some(self.deadline).filter(|at| *at < Mono::NEVER)
     }
 
     pub(super) fn reasons(&self, now: Mono) -> impl Iterator<Item = (HealthStatus, Diagnostic)> {
@@ -69,9 +99,38 @@ impl Troubles {
 }
 
 impl Trouble {
-    fn new(kind: Kind) -> Self {
-        let brake = Brake::new(if kind == Kind::Service { Pauses::REQUESTS } else { Pauses::MESSAGES });
-        Self { brake, applied: Throttle::NONE, is_unable: false, report: None, waiting: Vec::new() }
+    /// Returns a warning if the worker's state has changed.
+    fn on_decision(&mut self, decision: &Decision, slows: bool, now: Mono) -> Option<Diagnostic> {
+        let has_run = !matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Release { .. }));
+        if has_run && mem::take(&mut self.is_unable) {
+            self.brake.lift();
+        }
+        match decision {
+            Decision::Verdict(Verdict::Done | Verdict::Answer(_)) => {
+                self.brake.on_success();
+                if slows {
+                    self.mark.on_success();
+                }
+                self.report.take()?;
+                Some(Diagnostic::warning("recovered", format!("the handler of {} works again", self.source)))
+            }
+            // A handler that chooses the delay has expected the failure.
+            Decision::Verdict(Verdict::Retry { reason, after: None }) if slows => {
+                self.brake.on_failure(!self.is_exclusive, now);
+                self.mark.on_failure();
+                if self.brake.is_failing() {
+                    self.mark.watch(now);
+                }
+                let warning = failing(&self.source, self.brake.streak()?, reason);
+                self.note(HealthStatus::Degraded, warning, now)
+            }
+            Decision::Pause(reason) => {
+                self.is_unable = true;
+                self.brake.pause(now);
+                self.note(HealthStatus::NotReady, unable(&self.source, reason), now)
+            }
+            _ => None,
+        }
     }
 
     /// Records the cause. Returns its warning unless it is already reported.
@@ -80,14 +139,24 @@ impl Trouble {
         before.is_none_or(|before| before.status != status || now.since(before.last_sign) >= LAPSE).then_some(warning)
     }
 
-    fn end_report(&mut self, source: &str) -> Option<Diagnostic> {
-        self.report.take().map(|_| Diagnostic::warning("recovered", format!("the handler of {source} works again")))
+    fn on_mark_reply(&mut self, number: Option<i64>, engine: &Engine, now: Mono) {
+        self.mark.on_reply(number, now);
+        let at = if engine.is_mutant(Mutant::BrakeWithoutEvidence) { Some(now) } else { self.mark.peer_success() };
+        self.brake.on_peer_success(at, now);
+        // A pause lasts only while its evidence is renewed.
+        if self.applied.most == 0 && self.brake.is_failing() {
+            self.mark.watch(now);
+        }
+    }
+
+    fn throttle(&self) -> Throttle {
+        let throttle = self.brake.throttle();
+        if self.is_unable { Throttle { most: throttle.most.min(1), ..throttle } } else { throttle }
     }
 }
 
 impl Front {
     /// Passes a decision to its subscription's brake. Returns the decision to give to the engine.
-    #[inline]
     pub(super) fn review(
         &mut self,
         engine: &mut Engine,
@@ -95,87 +164,87 @@ impl Front {
         delivery: DeliveryId,
         decision: Decision,
     ) -> Decision {
-        let is_trouble = matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Retry { .. }));
-        if is_trouble || !self.troubles.all.is_empty() {
-            self.note_decision(engine, now, delivery, decision)
-        } else {
-            decision
-        }
-    }
-
-    fn note_decision(&mut self, engine: &mut Engine, now: Now, delivery: DeliveryId, decision: Decision) -> Decision {
         let Some((sub, _)) = engine.origin(delivery) else { return decision };
-        let Some(subscriber) = self.subscribers.get_mut(sub).filter(|of| !of.is_leaving()) else { return decision };
-        let (kind, source) = (subscriber.kind(), subscriber.source());
-        let slows = self.troubles.slows_when_failing && !engine.is_mutant(Mutant::FailingWorkerKeepsSpeed);
-        let is_new = matches!(decision, Decision::Pause(_))
-            || (slows && matches!(decision, Decision::Verdict(Verdict::Retry { .. })));
-        if is_new {
-            self.troubles.all.entry(sub).or_insert_with(|| Trouble::new(kind));
-        }
         let Some(trouble) = self.troubles.all.get_mut(&sub) else { return decision };
-        let (mut warning, mut is_snoozed, mut is_waived) = (None, false, false);
-        let has_run = !matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Release { .. }));
-        if has_run && core::mem::take(&mut trouble.is_unable) {
-            trouble.brake.lift();
+        let is_still_unable = matches!(decision, Decision::Pause(_)) && trouble.is_unable && trouble.applied.most > 0;
+        if let Some(warning) = trouble.on_decision(&decision, self.troubles.slows_when_failing, now.mono) {
+            self.reporter.report(&warning);
         }
-        match &decision {
-            Decision::Verdict(Verdict::Done | Verdict::Answer(_)) => {
-                trouble.brake.on_success();
-                warning = trouble.end_report(source);
-            }
-            Decision::Verdict(Verdict::Retry { reason, .. }) if slows => {
-                // A first pause is often a coincidence, so only the failure after it is reported.
-                let was_slow = !trouble.brake.is_running() && trouble.brake.paused_until().is_none();
-                is_waived =
-                    engine.circumstances(delivery).is_some_and(|failure| trouble.brake.on_failure(failure, now.mono));
-                if was_slow {
-                    warning =
-                        trouble.note(HealthStatus::Degraded, failing(source, trouble.brake.streak(), reason), now.mono);
-                }
-            }
-            Decision::Pause(reason) => {
-                trouble.is_unable = true;
-                let message = engine.circumstances(delivery).and_then(|of| of.message);
-                // A released entry is claimed before any other is read, so it could keep the worker from trying another.
-                is_snoozed = trouble.brake.on_unable(message, now.mono) && kind == Kind::Topic;
-                warning = trouble.note(HealthStatus::NotReady, unable(source, reason), now.mono);
-            }
-            Decision::Verdict(Verdict::Reject { .. }) | Decision::Skip | Decision::Snooze(_) => {
-                trouble.brake.on_other_verdict()
-            }
-            Decision::Verdict(Verdict::Retry { .. } | Verdict::Release { .. }) | Decision::Waive(_) => {}
+        // Most successes change nothing.
+        if trouble.applied != trouble.throttle() || trouble.mark.deadline() < self.troubles.deadline {
+            self.advance_trouble(engine, now, sub);
         }
-        warning.iter().for_each(|warning| self.reporter.report(warning));
-        self.apply_brake(engine, now, sub);
-        match decision {
-            // The message has waited for this attempt already, and another worker should get it during this one's pause.
-            Decision::Verdict(Verdict::Retry { reason, after }) if is_waived && kind != Kind::List => {
-                Decision::Waive(Verdict::Retry { reason, after: after.or(Some(Duration::ZERO)) })
-            }
-            _ if is_snoozed => Decision::Snooze(Duration::ZERO),
-            decision => decision,
-        }
+        // A released entry is claimed before any other is read, so it could keep the worker from trying another. But a
+        // snooze would hide that a message was in a crash.
+        let is_snoozed = is_still_unable
+            && !engine.was_interrupted(delivery)
+            && self.subscribers.get_mut(sub).is_some_and(|of| of.kind() == Kind::Topic);
+        if is_snoozed { Decision::Snooze(Duration::ZERO) } else { decision }
     }
 
-    /// Ends the pauses that are over.
-    pub(super) fn end_pauses(&mut self, engine: &mut Engine, now: Now) {
+    /// Whether this worker is broken, and must release a retry because it is the message's last attempt.
+    #[cold]
+    pub(super) fn leaves_to_others(&mut self, engine: &mut Engine, now: Now, delivery: &Delivery) -> bool {
+        let Some(trouble) = self.troubles.all.get_mut(&delivery.sub) else { return false };
+        if !trouble.applied.leaves_last_attempts || !engine.is_last_attempt(delivery) {
+            return false;
+        }
+        if trouble.is_exclusive && !trouble.applied.gives_up_partitions {
+            if trouble.brake.streak().is_none() || engine.group_size(delivery.sub) < 2 {
+                return false;
+            }
+            trouble.brake.hand_over(now.mono);
+        }
+        trouble.mark.watch(now.mono);
+        self.advance_trouble(engine, now, delivery.sub);
+        true
+    }
+
+    /// Returns `false` if the operation is no request for a success mark.
+    #[cold]
+    pub(super) fn on_mark_reply(
+        &mut self,
+        engine: &mut Engine,
+        now: Now,
+        op: OpId,
+        result: &Result<Outcome, OpError>,
+    ) -> bool {
+        let Some(sub) = self.troubles.requests.remove(&op) else { return false };
+        if let Some(trouble) = self.troubles.all.get_mut(&sub) {
+            let number = if let Ok(Outcome::Reply(reply)) = result { reply.view().as_int() } else { None };
+            trouble.on_mark_reply(number, engine, now.mono);
+            self.advance_trouble(engine, now, sub);
+        }
+        true
+    }
+
+    /// Brings the pauses and the marks of all subscriptions up to date.
+    pub(super) fn advance_troubles(&mut self, engine: &mut Engine, now: Now) {
+        self.troubles.deadline = Mono::NEVER;
         for sub in self.troubles.all.keys().copied().collect::<Vec<_>>() {
-            self.troubles.all.get_mut(&sub).into_iter().for_each(|trouble| trouble.brake.on_time(now.mono));
-            self.apply_brake(engine, now, sub);
+            self.advance_trouble(engine, now, sub);
         }
     }
 
-    fn apply_brake(&mut self, engine: &mut Engine, now: Now, sub: SubId) {
+    pub(super) fn advance_trouble(&mut self, engine: &mut Engine, now: Now, sub: SubId) {
         let Some(trouble) = self.troubles.all.get_mut(&sub) else { return };
-        let throttle = trouble.brake.throttle();
-        if core::mem::replace(&mut trouble.applied, throttle) == throttle {
+        let Some(kind) = self.subscribers.get_mut(sub).map(|of| of.kind()) else { return };
+        if let Some(request) = trouble.mark.poll(|| engine.group_size(sub), now.mono) {
+            match request.call(&trouble.mark_key, engine).and_then(|call| engine.submit_with_settlements(now, call)) {
+                Some(op) => drop(self.troubles.requests.insert(op, sub)),
+                None => trouble.on_mark_reply(None, engine, now.mono),
+            }
+        }
+        trouble.brake.on_time(now.mono);
+        self.troubles.deadline = self.troubles.deadline.min(trouble.brake.deadline()).min(trouble.mark.deadline());
+        let throttle = trouble.throttle();
+        if mem::replace(&mut trouble.applied, throttle) == throttle {
             return;
         }
         engine.throttle(now, sub, throttle);
         if throttle.most > 0 {
             trouble.waiting.drain(..).for_each(|ticket| self.completions.push(ticket, Completion::Resumed));
-        } else if self.subscribers.get_mut(sub).is_some_and(|of| of.kind() != Kind::OrderedTopic) {
+        } else if kind != Kind::OrderedTopic || throttle.gives_up_partitions {
             self.release_untaken(engine, now, sub);
         }
     }
@@ -191,20 +260,24 @@ impl Front {
         }
     }
 
-    /// Forgets a subscription that is ending.
-    pub(super) fn forget_trouble(&mut self, sub: SubId) {
+    /// Forgets a subscription that is ending. Its request for a mark must not hold up the end of the client.
+    pub(super) fn forget_trouble(&mut self, engine: &mut Engine, now: Now, sub: SubId) {
         let waiting = self.troubles.all.remove(&sub).into_iter().flat_map(|trouble| trouble.waiting);
         waiting.for_each(|ticket| self.completions.push(ticket, Completion::Resumed));
+        if let Some((op, _)) = self.troubles.requests.iter().find(|(_, of)| **of == sub) {
+            // Stale means that it has just ended.
+            let _ = engine.cancel(now, *op);
+        }
     }
 }
 
-fn failing(source: &Arc<str>, streak: u32, reason: &str) -> Diagnostic {
-    let message =
-        format!("the handler of {source} failed {streak} times in a row, so it gets fewer; last error: {reason}");
-    Diagnostic::warning("handlers_failing", message).with_remedy("check this worker and the services that it calls")
+fn failing(source: &str, streak: u32, reason: &str) -> Diagnostic {
+    let message = format!("the handler of {source} failed {streak} times in a row; last error: {reason}");
+    Diagnostic::warning("handlers_failing", message)
+        .with_remedy("check this worker and the services that it calls; it takes fewer messages while others succeed")
 }
 
-fn unable(source: &Arc<str>, reason: &str) -> Diagnostic {
+fn unable(source: &str, reason: &str) -> Diagnostic {
     Diagnostic::warning("worker_paused", format!("this worker cannot handle {source}: {reason}"))
         .with_remedy("it leaves the messages to other workers, and tries again after each pause")
 }

@@ -37,12 +37,10 @@ impl Front {
             return;
         };
         let target = Target::new(engine.origin(delivery).and_then(|(_, broker)| broker), &decision);
-        let (waits, completion) = (!self.receipts.is_stalled(target), decision.completion());
+        let waits = !self.receipts.is_stalled(target);
         match self.settle(engine, now, (delivery, decision), has_returned, waits) {
-            Ok(()) if waits => {
-                self.receipts.insert(delivery, target, (ticket, completion), now.mono + engine.response_timeout())
-            }
-            Ok(()) => self.completions.push(ticket, completion(Settled::unconfirmed())),
+            Ok(()) if waits => self.receipts.insert(delivery, target, ticket, now.mono + engine.response_timeout()),
+            Ok(()) => self.completions.push(ticket, Completion::Settled(Settled::unconfirmed())),
             Err(Stale) => self.completions.push(ticket, Completion::Settled(Settled::Fenced)),
         }
     }
@@ -101,10 +99,6 @@ impl Front {
         match decision {
             Decision::Verdict(verdict) => {
                 self.handlers.on_verdict(engine, delivery, &verdict);
-                engine.settle(now, delivery, verdict, tell)
-            }
-            Decision::Waive(verdict) => {
-                engine.waive_attempt(delivery);
                 engine.settle(now, delivery, verdict, tell)
             }
             Decision::Skip => {

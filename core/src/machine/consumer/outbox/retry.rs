@@ -59,7 +59,7 @@ impl Retry {
         let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX).min(MAX_DELAY_MS);
         let delay_ms = delay_ms >> u32::from(cx.mutant(Mutant::BackoffHalved));
         let delay_ms = if cx.mutant(Mutant::RetryNotDue) { 0 } else { delay_ms };
-        let counts = held.charge != Charge::Waived;
+        let counts = held.charge != Charge::Snoozed;
         let attempt = if cx.mutant(Mutant::AttemptForgotten) { 1 } else { held.attempt + u32::from(counts) };
         let due = cx.now.mono + Duration::from_millis(delay_ms);
         let reason = if reason.len() > REASON_BYTES {

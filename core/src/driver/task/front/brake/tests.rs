@@ -1,119 +1,83 @@
 use super::*;
-use crate::rng::{Purpose, Rng, Seed};
 
-/// A worker that takes 1 ms per message, and waits out every pause.
-struct Worker {
-    brake: Brake,
-    now: Mono,
-    paused: Duration,
+const LONGEST: Duration = Duration::from_secs(30);
+
+fn at(ms: u64) -> Mono {
+    Mono(ms * 1_000)
 }
 
-impl Worker {
-    fn new() -> Self {
-        Self { brake: Brake::new(Pauses::MESSAGES), now: Mono(0), paused: Duration::ZERO }
-    }
+/// A brake whose streak has begun at 10 s.
+fn failing() -> Brake {
+    let mut brake = Brake::new(LONGEST);
+    (0..STREAK).for_each(|_| brake.on_failure(true, at(10_000)));
+    brake
+}
 
-    fn take(&mut self) {
-        if let Some(until) = self.brake.paused_until() {
-            self.paused += until.since(self.now);
-            self.now = until;
-            self.brake.on_time(self.now);
+#[test]
+fn failures_alone_or_after_an_old_success_of_another_worker_change_nothing() {
+    for success in [None, Some(at(8_000))] {
+        let mut brake = failing();
+        brake.on_peer_success(success, at(10_000));
+        (0..1_000).for_each(|_| brake.on_failure(true, at(10_001)));
+        assert_eq!(brake.throttle(), Throttle::NONE);
+    }
+}
+
+#[test]
+fn the_pauses_double_while_another_worker_succeeds_and_end_with_a_success() {
+    let (mut brake, mut tries) = (failing(), alloc::vec![]);
+    for ms in (10_000..100_000).step_by(100) {
+        brake.on_peer_success(Some(at(ms)), at(ms));
+        brake.on_time(at(ms));
+        if brake.throttle().most > 0 {
+            tries.push((ms - 10_000) / 100);
+            brake.on_failure(true, at(ms));
         }
-        self.now = self.now + Duration::from_millis(1);
     }
-
-    /// Returns whether the attempt is waived.
-    fn fail(&mut self, message: u64, is_unwanted: bool) -> bool {
-        self.take();
-        let failure = Circumstances { message: Some(message), attempt: 1, is_unwanted, has_busy_peer: false };
-        self.brake.on_failure(failure, self.now)
-    }
-
-    /// Fails a retry beside other workers. Returns whether the attempt is waived.
-    fn fail_retry(&mut self, message: u64, attempt: u32, has_busy_peer: bool) -> bool {
-        self.take();
-        let failure = Circumstances { message: Some(message), attempt, is_unwanted: false, has_busy_peer };
-        self.brake.on_failure(failure, self.now)
-    }
-
-    fn succeed(&mut self) {
-        self.take();
-        self.brake.on_success();
-    }
+    assert_eq!(tries, [0, 1, 3, 7, 15, 31, 63, 127, 255, 511, 811]);
+    brake.on_success();
+    assert_eq!(brake.throttle(), Throttle::NONE);
 }
 
 #[test]
-fn beside_other_workers_the_pauses_double_and_no_message_is_charged_twice() {
-    let mut worker = Worker::new();
-    assert!((0..8).all(|message| !worker.fail(message, false)));
-    assert_eq!(worker.brake.throttle(), Throttle { most: 0, gives_up_partitions: false });
-    assert!((0..11).all(|message| worker.fail(message % 8, false)));
-    assert_eq!(worker.paused, Duration::from_millis(51_100 + 2 * 30_000));
-    assert!(worker.brake.throttle().gives_up_partitions);
-    worker.succeed();
-    assert_eq!(worker.brake.throttle(), Throttle::NONE);
+fn beside_a_busy_worker_only_last_attempts_wait() {
+    let mut brake = Brake { pause: LONGEST, ..failing() };
+    brake.on_peer_success(Some(at(11_000)), at(11_000));
+    brake.on_failure(true, at(11_000));
+    assert_eq!((brake.throttle().most, brake.deadline()), (0, at(12_200)));
+    brake.on_time(at(12_200));
+    brake.on_failure(true, at(12_200));
+    assert_eq!(brake.throttle(), Throttle { leaves_last_attempts: true, ..Throttle::NONE });
 }
 
 #[test]
-fn a_bad_backlog_that_no_other_worker_takes_uses_its_attempts() {
-    let mut worker = Worker::new();
-    assert!((0..1_000).all(|n| !worker.fail(n % 200, true)));
-    assert_eq!(worker.paused, Duration::from_millis(10_100));
+fn a_long_job_after_a_pause_does_not_keep_other_handlers_idle() {
+    let mut brake = failing();
+    brake.pause(at(10_000));
+    let most = [10_099, 10_100, 10_600].map(|ms| {
+        brake.on_time(at(ms));
+        brake.throttle().most
+    });
+    assert_eq!(most, [0, 1, u32::MAX]);
 }
 
 #[test]
-fn a_message_that_also_fails_elsewhere_uses_its_attempts_unless_a_worker_is_busy() {
-    let mut worker = Worker::new();
-    (0..8).for_each(|message| assert!(!worker.fail(message, false)));
-    assert!(worker.fail_retry(0, 2, false));
-    assert!(worker.fail_retry(0, 3, true));
-    assert!(!worker.fail_retry(0, 3, false) && !worker.fail_retry(0, 4, false));
-    assert_eq!(worker.brake.pause, Pauses::MESSAGES.steady);
-    assert!(worker.fail_retry(8, 1, true) && !worker.fail_retry(9, 1, false));
+fn an_owner_of_partitions_pauses_only_to_hand_them_over() {
+    let mut brake = failing();
+    brake.on_peer_success(Some(at(11_000)), at(11_000));
+    brake.on_failure(false, at(11_000));
+    assert_eq!(brake.throttle().most, u32::MAX);
+    brake.hand_over(at(11_000));
+    assert_eq!((brake.throttle().gives_up_partitions, brake.deadline()), (true, at(16_000)));
 }
 
 #[test]
-fn retries_of_two_messages_start_a_pause_before_their_last_attempt_and_those_of_one_do_not() {
-    let first_waived = |messages: u64| {
-        let mut worker = Worker::new();
-        (1..100)
-            .find(|attempt| (0..messages).filter(|message| worker.fail_retry(*message, *attempt, false)).count() > 0)
-    };
-    assert_eq!([1, 2, 4].map(first_waived), [None, Some(5), Some(3)]);
-}
-
-#[test]
-fn a_round_ends_when_another_worker_appears() {
-    let mut worker = Worker::new();
-    (0..300).for_each(|message| assert!(!worker.fail(message, true)));
-    worker.now = worker.now + ROUND_TIME;
-    worker.fail(300, false);
-    worker.take();
-    assert_eq!(worker.brake.throttle().most, 1);
-}
-
-#[test]
-fn a_few_list_messages_that_always_fail_cause_no_pause() {
-    let mut worker = Worker::new();
-    (0..1_000).for_each(|n| assert!(!worker.fail(n % 7, false)));
-    assert_eq!(worker.paused, Duration::ZERO);
-}
-
-#[test]
-fn failing_half_of_the_messages_costs_under_a_percent() {
-    for seed in 0..20 {
-        let (mut worker, mut rng) = (Worker::new(), Rng::new(Seed::from_u64(seed), Purpose::Jitter));
-        for message in 0..100_000 {
-            if rng.between(0, 1) == 0 { worker.succeed() } else { _ = worker.fail(message, false) }
-        }
-        assert!(worker.paused < Duration::from_secs(1), "seed {seed}: {:?}", worker.paused);
-    }
-}
-
-#[test]
-fn the_memory_of_failed_messages_is_bounded() {
-    let mut recent = Recent::default();
-    assert!((0..=REMEMBERED as u64).all(|member| recent.insert(member, 0)));
-    assert!(!recent.insert(1, 0) && recent.insert(0, 0));
-    assert_eq!(recent.members.len(), REMEMBERED);
+fn a_streak_that_ends_with_a_success_raises_the_length_of_the_next() {
+    let mut brake = failing();
+    brake.on_success();
+    let streak = (0..100).find_map(|_| {
+        brake.on_failure(true, at(11_000));
+        brake.streak()
+    });
+    assert_eq!(streak, Some(4 * STREAK));
 }

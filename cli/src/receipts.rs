@@ -30,14 +30,6 @@ struct Queue {
 struct Tracked {
     id: String,
     receipt: Receipt,
-    /// The failure of a last attempt, which is logged once the client has said whether the attempt counts.
-    last_failure: Option<LastFailure>,
-}
-
-/// The log lines for the two outcomes of a message's last attempt.
-pub(crate) struct LastFailure {
-    pub(crate) if_dead: String,
-    pub(crate) if_retried: String,
 }
 
 impl Receipts {
@@ -47,23 +39,12 @@ impl Receipts {
 
     /// Warns later if the settlement of message `id` does not take effect.
     pub(crate) fn track(&mut self, broker: String, id: String, receipt: Receipt) {
-        self.track_failure(broker, id, receipt, None);
-    }
-
-    /// Like [`track`](Self::track), and logs the outcome of a last attempt.
-    pub(crate) fn track_failure(
-        &mut self,
-        broker: String,
-        id: String,
-        receipt: Receipt,
-        last_failure: Option<LastFailure>,
-    ) {
         let queue = self.queues.entry(broker).or_insert_with_key(|broker| {
             let (receipts, receiver) = mpsc::unbounded_channel();
             Queue { receipts, task: tokio::spawn(confirm(broker.clone(), receiver)) }
         });
         // The task runs until the sender is dropped.
-        let _ = queue.receipts.send(Tracked { id, receipt, last_failure });
+        let _ = queue.receipts.send(Tracked { id, receipt });
     }
 
     /// Closes the client, which resolves every receipt, and waits for the last warnings.
@@ -85,26 +66,12 @@ pub(crate) async fn settled(close: impl Future, signals: &mut Signals) -> End {
 }
 
 async fn confirm(broker: String, mut receipts: mpsc::UnboundedReceiver<Tracked>) {
-    while let Some(Tracked { id, mut receipt, last_failure }) = receipts.recv().await {
-        let result = (&mut receipt).await;
-        match last_failure {
-            Some(failure) if receipt.is_attempt_waived() => {
-                tracing::warn!(code = "handler_failed", "{}", failure.if_retried)
-            }
-            Some(failure) => tracing::warn!(code = "dead_lettered", "{}", failure.if_dead),
-            None => {}
-        }
-        match result {
+    while let Some(Tracked { id, receipt }) = receipts.recv().await {
+        match receipt.await {
             // The client keeps trying, and reports those that are still unconfirmed when the subscription ends.
             Ok(settled) if settled.is_unconfirmed() => {}
-            Ok(Settled::Ok) | Err(_) => {}
-            Ok(Settled::Fenced) => {
-                tracing::warn!(
-                    code = "verdict_ignored",
-                    "{} was taken over by another consumer or a drain while it was handled here, or a failover undid its delivery",
-                    one_line(&id)
-                )
-            }
+            // The client reports a verdict without effect.
+            Ok(Settled::Ok | Settled::Fenced) | Err(_) => {}
             Ok(Settled::Lost(why)) => tracing::warn!("{broker}: cannot settle {}: {why}", one_line(&id)),
         }
     }

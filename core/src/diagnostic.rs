@@ -6,6 +6,7 @@ mod queue;
 pub(crate) mod remedy;
 mod signatures;
 
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use core::fmt;
 
@@ -30,6 +31,15 @@ pub struct Diagnostic {
     broker: Option<Endpoint>,
     message: String,
     remedy: Option<String>,
+    subject: Option<Box<Subject>>,
+}
+
+/// What a warning about a single message has in common with others, by which the driver limits their rate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Subject {
+    /// The topic and group, the list queue or the service.
+    pub(crate) source: String,
+    pub(crate) reason: String,
 }
 
 /// The severity of a [`Diagnostic`]. More severe levels compare greater.
@@ -76,7 +86,7 @@ impl Diagnostic {
     }
 
     pub(crate) fn info(code: &'static str, message: impl AsRef<str>) -> Self {
-        Self { level: Level::Info, code, broker: None, message: escape(message.as_ref()), remedy: None }
+        Self { level: Level::Info, code, broker: None, message: escape(message.as_ref()), remedy: None, subject: None }
     }
 
     pub(crate) fn warning(code: &'static str, message: impl AsRef<str>) -> Self {
@@ -85,6 +95,17 @@ impl Diagnostic {
 
     pub(crate) fn error(code: &'static str, message: impl AsRef<str>) -> Self {
         Self::info(code, message).with_level(Level::Error)
+    }
+
+    /// A warning that can occur for every message of `source`. Its text is `summary`, a colon and `reason`.
+    pub(crate) fn per_message(code: &'static str, source: &str, summary: &str, reason: &str) -> Self {
+        let subject = Some(Box::new(Subject { source: source.into(), reason: reason.into() }));
+        Self { subject, ..Self::warning(code, alloc::format!("{summary}: {reason}")) }
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn subject(&self) -> Option<&Subject> {
+        self.subject.as_deref()
     }
 
     pub(crate) fn with_level(self, level: Level) -> Self {

@@ -377,6 +377,11 @@ impl Sub {
         }
     }
 
+    /// Names the topic and the group, for diagnostics.
+    pub(crate) fn describe(&self) -> String {
+        alloc::format!("topic {:?}, group {:?}", self.topic.name(), self.group)
+    }
+
     /// Whether a failure of this attempt makes its message a dead letter.
     pub(crate) fn is_last_attempt(&self, attempt: u32) -> bool {
         attempt >= self.max_deliveries

@@ -115,7 +115,7 @@ fn a_suspended_owner_settles_nothing_after_resuming_and_its_writes_are_fenced() 
     first.signal("CONT");
     // What it had in hand it finishes, too late; then it has its share again.
     eventually(|| shares(&redis), |shares| *shares == [2, 2]);
-    let late = first.until_said("was taken over by another consumer or a drain while it was handled here");
+    let late = first.until_said("was taken over by another consumer or a drain");
     println!("{late}");
     first.signal("TERM");
     second.signal("TERM");

@@ -159,6 +159,10 @@ impl Reporter {
                 diagnostic = diagnostic.with_level(Level::Info);
             }
         }
+        // The engine also reports each of these dead letters by name.
+        if diagnostic.code() == "dead_lettered" {
+            return;
+        }
         // Moving the keys is the purpose of a drain.
         if diagnostic.code() == "keys_moved" && diagnostic.broker().is_some_and(|broker| engine.is_draining(broker)) {
             diagnostic = diagnostic.with_level(Level::Info);

@@ -126,7 +126,7 @@ impl Source {
     /// Describes the source for diagnostics.
     pub(super) fn describe(&self) -> alloc::string::String {
         match self {
-            Self::Topic(sub) => alloc::format!("topic {:?}, group {:?}", sub.topic.name(), sub.group),
+            Self::Topic(sub) => sub.describe(),
             Self::List(sub) => alloc::format!("list {:?}", sub.list.name()),
             Self::Service(serve) => alloc::format!("service {:?}", serve.service.name()),
         }

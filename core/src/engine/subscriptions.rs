@@ -82,6 +82,11 @@ impl Engine {
             .or_else(|| self.servers.origin(delivery))
     }
 
+    /// The name and the attempt of a topic's unsettled delivery.
+    pub(crate) fn job(&self, delivery: DeliveryId) -> Option<(&crate::machine::consumer::JobName, u32)> {
+        self.consumers.job(delivery)
+    }
+
     /// Always `false` for a list message or a request.
     pub(crate) fn is_last_attempt(&self, delivery: &crate::output::Delivery) -> bool {
         self.consumers.is_last_attempt(delivery)

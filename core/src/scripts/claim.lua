@@ -5,7 +5,8 @@
 -- the deliveries that make an entry a suspect, the most suspects to return, 1 if no entry may be passed; then the ids
 -- to skip, and 'not-last' to skip the entries with one attempt left after a failed one.
 -- A consumer that tracks jobs adds 'track LIFETIME CEILING', as for track.lua.
--- Reply: {cursor, {{id, deliveries, fields}...}, {dead-lettered ids}, {trimmed ids}}, or {'fenced'}.
+-- Reply: {cursor, {{id, deliveries, fields}...}, {dead-lettered ids}, {trimmed ids}}, or {'fenced'}. If 'details' is
+-- among the ids, {{message id or '', attempts} for each dead letter} follows.
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[3], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
 local g, me, from, page = ARGV[1], ARGV[2], ARGV[5], tonumber(ARGV[8])
 local hand = {}
@@ -20,6 +21,7 @@ for _, owner in ipairs(from == '@others' and redis.call('XPENDING', KEYS[1], g)[
 end
 local cursor = #list == page and '(' .. list[page][1] or ''
 local got, dead, lost, room, ordered = {}, {}, {}, tonumber(ARGV[11]), ARGV[12] == '1'
+local deaths = {}
 local bytes, stamp = 0, stamper(KEYS[2], 'dead-ms')
 local is_adopted = not string.find(KEYS[1], 'stream:topic:', 1, true)
 local FLOTA_NAME = '%.' .. string.rep('%x', 16) .. '%.%d+$'
@@ -49,7 +51,10 @@ for i, p in ipairs(list) do
     local f = escape_foreign(KEYS[1], e and e[2]) or {}
     for k = 1, e and #e[2] or 0 do bytes = bytes + #e[2][k] + 32 end
     local before = 0 -- deliveries of the message before this entry was made
-    for k = 1, #f, 2 do if f[k] == 'attempt' then before = (tonumber(f[k + 1]) or 1) - 1 end end
+    local name
+    for k = 1, #f, 2 do
+      if f[k] == 'attempt' then before = (tonumber(f[k + 1]) or 1) - 1 elseif f[k] == 'id' then name = name or f[k + 1] end
+    end
     local had = p[2] == me and n - 1 or n -- one's own that is not in hand did not arrive the last time
     if not e then redis.call('XACK', KEYS[1], g, id); lost[#lost + 1] = id
     elseif had + before >= tonumber(ARGV[9]) and not is_skipped(e) then
@@ -57,6 +62,7 @@ for i, p in ipairs(list) do
       redis.pcall('XDEL', KEYS[2], '0-0') -- memory pressure refuses only a first write: this one moves
       if type(redis.pcall('XADD', KEYS[2], '*', unpack(stamp(d)))) == 'string' then redis.call('XACK', KEYS[1], g, id); dead[#dead + 1] = id
         record_death(e, had + before)
+        deaths[#deaths + 1] = { name or '', had + before }
       elseif ordered then cursor = id; break end -- refused: it stays pending, and nothing may pass it
     elseif had >= tonumber(ARGV[10]) and room == 0 then
       if ordered then cursor = id; break end
@@ -67,4 +73,4 @@ for i, p in ipairs(list) do
     end
   end
 end
-return { cursor, got, dead, lost }
+return hand.details and { cursor, got, dead, lost, deaths } or { cursor, got, dead, lost }

@@ -291,7 +291,7 @@ async fn handler_failures_reach_diagnostics_and_dead_letters() {
     let servers = [Redis::start()];
     let client = client_of(&servers).await;
     let mut diagnostics = client.diagnostics();
-    client.topic("t").send_all(["error", "panic", "hang"]).await;
+    let sent = client.topic("t").send_all(["error", "panic", "hang"]).await;
     let group = client.topic("t").group("g").max_deliveries(1).handler_timeout(Duration::from_millis(50));
     tokio::spawn(group.run(|job: Job| async move {
         let error: Box<dyn std::error::Error + Send + Sync> = match job.body() {
@@ -307,7 +307,10 @@ async fn handler_failures_reach_diagnostics_and_dead_letters() {
         let diagnostic = within(diagnostics.next()).await.unwrap();
         reported.extend((diagnostic.code() == "handler_failed").then(|| diagnostic.message().to_owned()));
     }
-    assert_eq!(reported, reasons.map(|reason| format!(r#"handler of topic "t", group "g" failed: {reason}"#)));
+    for ((line, sent), reason) in reported.iter().zip(sent).zip(reasons) {
+        let id = sent.unwrap().id;
+        assert_eq!(*line, format!(r#"handler of topic "t", group "g" (job {id}, attempt 1) failed: {reason}"#));
+    }
     eventually(|| servers[0].count(&["XPENDING", &stream("t", 0), "g"]), |pending| *pending == 0).await;
     let dead = client.admin().dead_letters("t", Letters::all()).await.unwrap();
     assert_eq!(dead.iter().map(|letter| &*letter.reason).collect::<Vec<_>>(), reasons);

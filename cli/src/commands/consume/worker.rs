@@ -20,10 +20,9 @@ use crate::error::{End, Failure, Outcome};
 use crate::exec::output_failure;
 use crate::fleet::Fleet;
 use crate::print_loop::next_unless_idle;
-use crate::receipts::{LastFailure, Receipts, SETTLE};
+use crate::receipts::{Receipts, SETTLE};
 use crate::signal::Signals;
 use crate::sink::STDOUT;
-use crate::suggest;
 use crate::verdict::Verdict;
 use crate::{output, printer};
 
@@ -155,7 +154,7 @@ impl<'a> Worker<'a> {
             finished.map_err(|error| Failure::new("internal", error.to_string()))?;
         match state {
             State::Done(job) => self.acks.push(job, broker, id),
-            State::Settled(receipt, last_failure) => receipts.track_failure(broker, id, receipt, last_failure),
+            State::Settled(receipt) => receipts.track(broker, id, receipt),
         }
         result.map(|()| is_unhandled)
     }
@@ -193,7 +192,7 @@ struct Shared {
 enum State {
     /// The application has handled the message, and its acknowledgement may wait for others.
     Done(Job),
-    Settled(Receipt, Option<LastFailure>),
+    Settled(Receipt),
 }
 
 /// A message whose handler has ended.
@@ -239,10 +238,6 @@ impl Shared {
     }
 
     fn settle(&self, job: Job, id: &str, verdict: Verdict) -> State {
-        let see = || match job.id() {
-            "" => suggest::command("dlq list", &[job.topic()]),
-            id => suggest::command("dlq show", &[job.topic(), id]),
-        };
         let receipt = match verdict {
             Verdict::Done if matches!(self.handler, Handler::Post(_)) => return State::Done(job),
             Verdict::Done => job.done(),
@@ -250,20 +245,13 @@ impl Shared {
                 tracing::info!("{id} is snoozed for {}", humantime::format_duration(after));
                 job.snooze(after)
             }
-            Verdict::Reject(reason) => {
-                tracing::warn!(code = "dead_lettered", "{id} is rejected: {reason}; see {}", see());
-                job.reject(reason)
-            }
+            // The client reports each dead letter.
+            Verdict::Reject(reason) => job.reject(reason),
+            Verdict::Retry(reason) if job.is_last_attempt() => job.retry(reason),
             // The client reports why. It acknowledges a cancelled job, and counts the attempt after a lost permit.
             Verdict::Retry(reason) if job.is_cancelled() => job.retry(reason),
             Verdict::Retry(reason) => {
-                let (limit, if_retried) = (self.max_deliveries, format!("{id} will be retried: {reason}"));
-                if job.attempt() >= limit {
-                    let deliveries = if limit == 1 { "delivery" } else { "deliveries" };
-                    let if_dead = format!("{id} is a dead letter after {limit} {deliveries}: {reason}; see {}", see());
-                    return State::Settled(job.retry(reason), Some(LastFailure { if_dead, if_retried }));
-                }
-                tracing::warn!(code = "handler_failed", "{if_retried}");
+                tracing::warn!(code = "handler_failed", "{id} will be retried: {reason}");
                 job.retry(reason)
             }
             Verdict::RetryAfter(reason, delay) => {
@@ -281,6 +269,6 @@ impl Shared {
                 job.release()
             }
         };
-        State::Settled(receipt, None)
+        State::Settled(receipt)
     }
 }

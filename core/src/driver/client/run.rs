@@ -59,7 +59,7 @@ impl Group {
     /// Failures are reported as `handler_failed` [diagnostics](Client::diagnostics). [`IntoVerdict`] lists the return
     /// types.
     ///
-    /// Each subscription reports up to five distinct errors in 10 s, and then a count of the rest.
+    /// Each subscription reports about 20 failures in 10 s, and then a count of the rest. The same goes for `dead_lettered`.
     ///
     /// ```
     /// # use flota_core::driver::{Client, Error, Job};

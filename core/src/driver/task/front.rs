@@ -405,11 +405,7 @@ impl Front {
                 }
             }
             Event::Delivery(delivery) => self.deliver(engine, now, delivery),
-            Event::Settled { delivery, result } => {
-                if let Some(ticket) = self.receipts.resolve(delivery) {
-                    self.completions.push(ticket, Completion::Settled(result));
-                }
-            }
+            Event::Settled { delivery, result } => self.on_settled(delivery, result, now.mono),
             Event::Overdue { sub, delivery } => self.on_overdue(sub, delivery, now.mono),
             Event::Fenced { sub, delivery } => self.fenced(engine, now, sub, delivery),
             Event::Partition(change) => self.emit(engine, now, &FleetEvent::Partition((*change).into())),
@@ -456,7 +452,7 @@ impl Front {
             self.on_fleet_changed(engine, engine.last_input());
         }
         while let Some(diagnostic) = engine.poll_diagnostic() {
-            self.reporter.report(&diagnostic);
+            self.report_limited(&diagnostic, engine.last_input());
         }
     }
 

@@ -12,7 +12,7 @@ use super::deliver::Via;
 use super::exclusive::Ownership;
 use super::reader::Reader;
 use super::streams::partition_of;
-use super::{Consumer, Deliveries, Task};
+use super::{Consumer, Deliveries, JobName, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
 use crate::key;
@@ -337,6 +337,7 @@ impl Consumer {
         if !cx.mutant(Mutant::ClaimOwnInHand) {
             args.extend(self.ids_to_skip(at, &job, deliveries).into_iter().map(Arg::Id));
         }
+        args.push("details".into());
         args.extend(self.leaves_last_attempts.then(|| "not-last".into()));
         args.extend(self.tracking_arg(cx.now.mono));
         if let Some(reader) = self.readers.get_mut(at) {
@@ -402,7 +403,7 @@ impl Consumer {
         }
     }
 
-    /// Handles the reply `{cursor, {{id, deliveries, fields}…}, {dead-lettered ids…}, {trimmed ids…}}`.
+    /// Handles the reply of `claim.lua`.
     pub(super) fn on_claimed(&mut self, at: u32, reply: &Reply, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(job) = self.take_claim(at) else { return };
         if let Some(reader) = self.readers.get_mut(at) {
@@ -419,12 +420,13 @@ impl Consumer {
             };
         }
         let parts: Vec<View<'_>> = reply.view().items().into_iter().flatten().collect();
-        let [cursor, got, dead, lost] = parts.as_slice() else {
+        let [cursor, got, dead, lost, details @ ..] = parts.as_slice() else {
             // The reply is `{fenced}`.
             return self.on_fenced(at, job.stream, cx.now.mono);
         };
         let count = |view: &View<'_>| u32::try_from(view.items().map_or(0, Iterator::count)).unwrap_or(u32::MAX);
         self.report(at, job.stream, count(dead), count(lost), cx);
+        self.report_deaths(*dead, details.first(), cx);
         let mut builder = EntriesBuilder::new();
         if builder.claimed(*got).is_ok() {
             let entries = builder.finish();
@@ -473,6 +475,18 @@ impl Consumer {
             }
         }
         self.resume_suspects(cx);
+    }
+
+    fn report_deaths(&self, entries: View<'_>, details: Option<&View<'_>>, cx: &mut Cx<'_>) {
+        let details = details.and_then(|details| details.items()).into_iter().flatten();
+        let warning = |(entry, details): (View<'_>, View<'_>)| {
+            let mut parts = details.items()?;
+            let name = JobName::new(parts.next()?.as_bytes(), StreamId::parse(entry.as_bytes()?)?);
+            let attempts = u32::try_from(parts.next()?.as_int()?).unwrap_or(u32::MAX);
+            let reason = "deliveries: its last consumer crashed, or stopped without settling it";
+            Some(self.dead_letter_warning(&name, attempts, reason, true))
+        };
+        entries.items().into_iter().flatten().zip(details).filter_map(warning).for_each(|warning| cx.report(warning));
     }
 
     pub(super) fn report(&mut self, at: u32, stream: u16, dead: u32, lost: u32, cx: &mut Cx<'_>) {

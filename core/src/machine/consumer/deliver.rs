@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use super::claim;
 use super::exclusive::Ownership;
 use super::streams::{is_retry_stream, partition_of};
-use super::{Charge, Consumer, Deliveries, Held, Location};
+use super::{Charge, Consumer, Deliveries, Held, JobName, Location};
 use crate::effect::Cx;
 use crate::key::is_adopted;
 use crate::mutant::Mutant;
@@ -125,6 +125,7 @@ impl Consumer {
             reader: at,
             stream,
             entry,
+            name: JobName::new(batch.field(index, b"id"), entry),
             had_waited,
             deliveries: count,
             attempt,

@@ -3,8 +3,8 @@
 use alloc::sync::Arc;
 use core::time::Duration;
 
-use super::Consumers;
 use super::reader::Reader;
+use super::{Consumers, JobName};
 use crate::effect::Cx;
 use crate::id::{DeliveryId, SubId};
 use crate::output::Delivery;
@@ -27,6 +27,10 @@ impl Consumers {
 
     pub(crate) fn is_last_attempt(&self, delivery: &Delivery) -> bool {
         self.subs.get(delivery.sub).is_some_and(|consumer| consumer.spec.is_last_attempt(delivery.attempt))
+    }
+
+    pub(crate) fn job(&self, delivery: DeliveryId) -> Option<(&JobName, u32)> {
+        self.subs.deliveries().get(delivery).map(|held| (&held.name, held.attempt))
     }
 
     pub(crate) fn was_interrupted(&self, delivery: DeliveryId) -> bool {

@@ -32,6 +32,7 @@ mod facts;
 mod fetch;
 mod flush;
 mod group_state;
+mod job_name;
 mod order;
 mod outbox;
 mod prefetch;
@@ -55,6 +56,7 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use agenda::Task;
+pub(crate) use job_name::JobName;
 use order::{Location, OrderingQueues, QueueId, Redelivery};
 use prefetch::Prefetcher;
 use readers::Readers;
@@ -145,6 +147,7 @@ struct Held {
     reader: u32,
     stream: u16,
     entry: StreamId,
+    name: JobName,
     /// The entry had been on the broker for [`WAITED_MS`](deliver::WAITED_MS) when it was fetched.
     #[cfg_attr(not(feature = "std"), allow(dead_code, reason = "only the driver reads it"))]
     had_waited: bool,

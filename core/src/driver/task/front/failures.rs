@@ -1,62 +1,51 @@
-//! Rate limiting of the diagnostics `handler_failed` and `verdict_ignored`.
+//! Limits the rate of the warnings that can occur for every message: `handler_failed`, `dead_lettered` and `verdict_ignored`.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
-use alloc::sync::Arc;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Diagnostic, Subject};
 use crate::time::Mono;
 
-/// Failures that were not reported individually are summarised this often.
+/// The warnings that were not reported individually are summarised this often.
 const PERIOD: Duration = Duration::from_secs(10);
-/// Distinct errors of one source that are reported individually per period.
+/// The warnings of one code and source that are reported individually per period.
+const BURST: u32 = 20;
+/// The first warning with each of this many reasons is always reported, so that a frequent error hides no rare one.
 const DISTINCT: usize = 5;
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Code {
-    Failed,
-    Ignored,
-}
-
-impl Code {
-    fn warning(self, source: &str, rest: core::fmt::Arguments<'_>) -> Diagnostic {
-        match self {
-            Self::Failed => Diagnostic::warning("handler_failed", format!("handler of {source} failed{rest}")),
-            Self::Ignored => {
-                Diagnostic::warning("verdict_ignored", format!("a verdict on {source} had no effect{rest}"))
-            }
-        }
-    }
-}
-
-/// Handler failures of the current period, by the description of their source.
+/// The warnings of the current period, by their code and source.
 #[derive(Default)]
 pub(super) struct Failures {
-    sources: BTreeMap<(Code, Arc<str>), Recent>,
+    sources: BTreeMap<(&'static str, String), Recent>,
     deadline: Option<Mono>,
 }
 
 #[derive(Default)]
 struct Recent {
-    reported: Vec<Arc<str>>,
+    reported: u32,
+    reasons: Vec<String>,
     suppressed: u64,
-    last: Arc<str>,
+    last_reason: String,
 }
 
 impl Failures {
-    /// Records a failure. Returns its diagnostic, unless it is left to the summary.
-    pub(super) fn note(&mut self, code: Code, source: &Arc<str>, reason: &Arc<str>, now: Mono) -> Option<Diagnostic> {
+    /// Returns whether to report a diagnostic now. Otherwise the summary counts it.
+    pub(super) fn admits(&mut self, diagnostic: &Diagnostic, now: Mono) -> bool {
+        let Some(Subject { source, reason }) = diagnostic.subject() else { return true };
         self.deadline.get_or_insert(now + PERIOD);
-        let recent = self.sources.entry((code, Arc::clone(source))).or_default();
-        if recent.reported.len() >= DISTINCT || recent.reported.contains(reason) {
+        let recent = self.sources.entry((diagnostic.code(), source.clone())).or_default();
+        if recent.reasons.len() < DISTINCT && !recent.reasons.contains(reason) {
+            recent.reasons.push(reason.clone());
+        } else if recent.reported >= BURST {
             recent.suppressed += 1;
-            recent.last = Arc::clone(reason);
-            return None;
+            recent.last_reason.clone_from(reason);
+            return false;
         }
-        recent.reported.push(Arc::clone(reason));
-        Some(code.warning(source, format_args!(": {reason}")))
+        recent.reported += 1;
+        true
     }
 
     /// When the period ends.
@@ -67,8 +56,13 @@ impl Failures {
     /// Ends the period.
     pub(super) fn summarise(&mut self) -> impl Iterator<Item = Diagnostic> + use<> {
         let sources = core::mem::take(self).sources.into_iter().filter(|(_, recent)| recent.suppressed > 0);
-        sources.map(|((code, source), Recent { suppressed, last, .. })| {
-            code.warning(&source, format_args!(" {suppressed} more time(s), last with: {last}"))
+        sources.map(|((code, source), Recent { suppressed, last_reason, .. })| {
+            let summary = match code {
+                "dead_lettered" => format!("{suppressed} more job(s) of {source} became dead letters"),
+                "verdict_ignored" => format!("{suppressed} more verdict(s) on {source} had no effect"),
+                _ => format!("handler of {source} failed {suppressed} more time(s)"),
+            };
+            Diagnostic::warning(code, format!("{summary}, last with: {last_reason}"))
         })
     }
 }
@@ -80,14 +74,14 @@ mod tests {
     #[test]
     fn every_failure_is_reported_or_counted() {
         let mut failures = Failures::default();
-        let mut note = |source: &str, n: u32| {
-            failures.note(Code::Failed, &source.into(), &format!("e{n}").into(), Mono(0)).is_some()
-        };
-        assert_eq!((0..100).filter(|n| note("a", n / 2)).count(), DISTINCT);
-        assert!(note("b", 0));
+        let mut admits =
+            |code, source, reason| failures.admits(&Diagnostic::per_message(code, source, "", reason), Mono(0));
+        assert_eq!((0..100).filter(|_| admits("handler_failed", "a", "usual")).count(), BURST as usize);
+        assert!(admits("handler_failed", "a", "rare"));
+        assert!(admits("handler_failed", "b", "usual") && admits("dead_lettered", "a", "usual"));
         let summary: Vec<_> = failures.summarise().collect();
         assert_eq!(summary.len(), 1);
-        assert_eq!(summary[0].message(), "handler of a failed 95 more time(s), last with: e49");
+        assert_eq!(summary[0].message(), "handler of a failed 80 more time(s), last with: usual");
         assert_eq!(failures.deadline(), None);
     }
 }

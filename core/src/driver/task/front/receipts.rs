@@ -9,7 +9,8 @@ use alloc::collections::{BTreeMap, VecDeque};
 use crate::driver::inbox::{Completions, Ticket};
 use crate::driver::message::{Completion, Decision};
 use crate::driver::task::routes::Routes;
-use crate::id::{BrokerId, DeliveryId};
+use crate::id::{BrokerId, DeliveryId, SubId};
+use crate::machine::consumer::JobName;
 use crate::op::{Settled, Verdict};
 use crate::time::Mono;
 
@@ -28,9 +29,17 @@ impl Target {
     }
 }
 
+/// A settlement whose result the engine will report.
+pub(super) struct Awaited {
+    pub(super) target: Target,
+    /// Absent once the settlement is overdue.
+    pub(super) ticket: Option<Ticket>,
+    pub(super) sub: Option<SubId>,
+    pub(super) job: Option<JobName>,
+}
+
 pub(super) struct Receipts {
-    /// The ticket is absent once the settlement is overdue.
-    pending: Routes<DeliveryId, (Target, Option<Ticket>)>,
+    pending: Routes<DeliveryId, Awaited>,
     /// Oldest first. Confirmed entries are removed when they reach the front.
     deadlines: VecDeque<(Mono, DeliveryId)>,
     overdue: BTreeMap<Target, usize>,
@@ -46,14 +55,14 @@ impl Receipts {
         self.overdue.contains_key(&target) || self.overdue.contains_key(&Target { needs_memory: false, ..target })
     }
 
-    pub(super) fn insert(&mut self, delivery: DeliveryId, target: Target, ticket: Ticket, deadline: Mono) {
-        self.pending.insert(delivery, (target, Some(ticket)));
+    pub(super) fn insert(&mut self, delivery: DeliveryId, awaited: Awaited, deadline: Mono) {
+        self.pending.insert(delivery, awaited);
         self.deadlines.push_back((deadline, delivery));
     }
 
-    /// The engine has a result. Returns the ticket if it still waits.
-    pub(super) fn resolve(&mut self, delivery: DeliveryId) -> Option<Ticket> {
-        let (target, ticket) = self.pending.remove(delivery)?;
+    /// The engine has a result.
+    pub(super) fn resolve(&mut self, delivery: DeliveryId) -> Option<Awaited> {
+        let awaited @ Awaited { target, ticket, .. } = self.pending.remove(delivery)?;
         if ticket.is_none()
             && let Some(count) = self.overdue.remove(&target).filter(|count| *count > 1)
         {
@@ -62,7 +71,7 @@ impl Receipts {
         while self.deadlines.front().is_some_and(|(_, first)| self.pending.get_mut(*first).is_none()) {
             self.deadlines.pop_front();
         }
-        ticket
+        Some(awaited)
     }
 
     pub(super) fn deadline(&self) -> Option<Mono> {
@@ -71,7 +80,7 @@ impl Receipts {
 
     pub(super) fn expire(&mut self, now: Mono, completions: &mut Completions<Completion>) {
         while let Some((at, delivery)) = self.deadlines.front().copied() {
-            if let Some((target, ticket)) = self.pending.get_mut(delivery) {
+            if let Some(Awaited { target, ticket, .. }) = self.pending.get_mut(delivery) {
                 if at > now {
                     return;
                 }

@@ -4,13 +4,14 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::Front;
-use super::failures::Code;
-use super::receipts::Target;
+use super::receipts::{Awaited, Target};
 use super::subscribers::UNSTARTED;
+use crate::diagnostic::Diagnostic;
 use crate::driver::inbox::Ticket;
 use crate::driver::message::{Completion, Decision};
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};
+use crate::machine::consumer::JobName;
 use crate::op::{Settled, Stale, Verdict};
 use crate::sync::Arc;
 use crate::time::{Mono, Now};
@@ -36,12 +37,29 @@ impl Front {
             let _ = self.settle(engine, now, (delivery, decision), has_returned, false);
             return;
         };
-        let target = Target::new(engine.origin(delivery).and_then(|(_, broker)| broker), &decision);
+        let (sub, broker) = engine.origin(delivery).unzip();
+        let job = engine.job(delivery).map(|(name, _)| name.clone());
+        let target = Target::new(broker.flatten(), &decision);
         let waits = !self.receipts.is_stalled(target);
         match self.settle(engine, now, (delivery, decision), has_returned, waits) {
-            Ok(()) if waits => self.receipts.insert(delivery, target, ticket, now.mono + engine.response_timeout()),
+            Ok(()) if waits => {
+                let awaited = Awaited { target, ticket: Some(ticket), sub, job };
+                self.receipts.insert(delivery, awaited, now.mono + engine.response_timeout());
+            }
             Ok(()) => self.completions.push(ticket, Completion::Settled(Settled::unconfirmed())),
             Err(Stale) => self.completions.push(ticket, Completion::Settled(Settled::Fenced)),
+        }
+    }
+
+    /// Handles the result of a settlement that has a receipt.
+    pub(super) fn on_settled(&mut self, delivery: DeliveryId, result: Settled, now: Mono) {
+        let Some(Awaited { ticket, sub, job, .. }) = self.receipts.resolve(delivery) else { return };
+        if let Some(sub) = sub.filter(|_| result == Settled::Fenced) {
+            let cause = "the message was taken over by another consumer or a drain, or a failover undid its delivery";
+            self.warn_about(sub, |source| ignored(source, job.as_ref(), cause), now);
+        }
+        if let Some(ticket) = ticket {
+            self.completions.push(ticket, Completion::Settled(result));
         }
     }
 
@@ -52,8 +70,7 @@ impl Front {
             None => {
                 let cause = "the job was settled after its handler had returned or been cancelled; settle it in the handler, \
                              or use `subscribe`";
-                let warning = self.failures.note(Code::Ignored, &format!("{source:?}").into(), &cause.into(), now);
-                warning.iter().for_each(|warning| self.reporter.report(warning));
+                self.report_limited(&ignored(&format!("{source:?}"), None, cause), now);
             }
         }
     }
@@ -65,11 +82,11 @@ impl Front {
             match (&verdict, lingered) {
                 (Verdict::Retry { reason, .. } | Verdict::Reject { reason }, Some((sub, true))) => {
                     let cause = format!("the handler failed after it had settled its message: {reason}");
-                    self.note_failure(Code::Ignored, sub, &cause.into(), now.mono);
+                    self.warn_about(sub, |source| ignored(source, None, &cause), now.mono);
                 }
                 (Verdict::Retry { reason, after: None } | Verdict::Reject { reason }, _) => {
                     if let Some((sub, _)) = engine.origin(delivery) {
-                        self.note_failure(Code::Failed, sub, reason, now.mono);
+                        self.warn_about(sub, |source| failed(source, engine.job(delivery), reason), now.mono);
                     }
                 }
                 _ => {}
@@ -110,14 +127,30 @@ impl Front {
         }
     }
 
-    fn note_failure(&mut self, code: Code, sub: SubId, reason: &Arc<str>, now: Mono) {
-        let subscriber = self.subscribers.get_mut(sub);
-        if let Some(diagnostic) = subscriber.and_then(|of| self.failures.note(code, of.source(), reason, now)) {
-            self.reporter.report(&diagnostic);
+    /// Reports a warning that is built from the description of a subscription.
+    fn warn_about(&mut self, sub: SubId, warning: impl FnOnce(&str) -> Diagnostic, now: Mono) {
+        if let Some(warning) = self.subscribers.get_mut(sub).map(|of| warning(of.source())) {
+            self.report_limited(&warning, now);
+        }
+    }
+
+    pub(super) fn report_limited(&mut self, diagnostic: &Diagnostic, now: Mono) {
+        if self.failures.admits(diagnostic, now) {
+            self.reporter.report(diagnostic);
         }
     }
 
     pub(super) fn summarise_failures(&mut self) {
         self.failures.summarise().for_each(|summary| self.reporter.report(&summary));
     }
+}
+
+fn failed(source: &str, job: Option<(&JobName, u32)>, reason: &str) -> Diagnostic {
+    let job = job.map(|(name, attempt)| format!(" ({name}, attempt {attempt})")).unwrap_or_default();
+    Diagnostic::per_message("handler_failed", source, &format!("handler of {source}{job} failed"), reason)
+}
+
+fn ignored(source: &str, job: Option<&JobName>, cause: &str) -> Diagnostic {
+    let job = job.map(|name| format!("{name} of ")).unwrap_or_default();
+    Diagnostic::per_message("verdict_ignored", source, &format!("a verdict on {job}{source} had no effect"), cause)
 }

@@ -37,6 +37,7 @@ pub(super) struct Queued<T> {
     bytes: u32,
     /// The partition was lost after the entry was sent, so it is not sent again.
     void: bool,
+    sends: u8,
 }
 
 /// Whether the broker accepted the last batch.
@@ -51,7 +52,12 @@ enum Memory {
 
 impl<T> Queued<T> {
     pub(super) fn new(held: &Held, confirm: Option<DeliveryId>, detail: T) -> Self {
-        Self { stream: held.stream, id: held.entry, confirm, detail, bytes: held.bytes, void: false }
+        Self { stream: held.stream, id: held.entry, confirm, detail, bytes: held.bytes, void: false, sends: 0 }
+    }
+
+    /// Whether the entry was sent more than once.
+    pub(super) fn is_repeat(&self) -> bool {
+        self.sends > 1
     }
 }
 
@@ -98,6 +104,7 @@ impl<T> CopyQueue<T> {
             let fits = entry.stream == stream && (count == 0 || (count < BATCH_ENTRIES && total <= BATCH_BYTES));
             if fits {
                 (count, bytes) = (count + 1, total);
+                entry.sends = entry.sends.saturating_add(1);
             }
             fits
         });

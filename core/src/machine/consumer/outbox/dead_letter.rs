@@ -1,14 +1,17 @@
 //! Dead-letters messages: one script copies each entry to the topic's dead-letter stream, and acknowledges it.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::sync::Arc;
 
 use super::copy_queue::BACKOFF;
 use super::has_status;
 use crate::command::{Arg, By, Command, Eval};
+use crate::diagnostic::{Diagnostic, command};
 use crate::effect::{Cx, TopicTag};
 use crate::key;
 use crate::machine::consumer::streams::partition_of;
-use crate::machine::consumer::{Consumer, Held, Task};
+use crate::machine::consumer::{Consumer, Held, JobName, Task};
 use crate::op::Settled;
 use crate::output::{Event, Warning};
 use crate::reply::{ErrorClass, Reply};
@@ -18,6 +21,7 @@ use crate::session::Counted;
 /// The fields that a dead letter has in addition to the message.
 #[derive(Debug)]
 pub(super) struct DeadLetter {
+    name: JobName,
     reason: Arc<str>,
     attempts: u32,
     deliveries: u32,
@@ -25,7 +29,7 @@ pub(super) struct DeadLetter {
 
 impl DeadLetter {
     pub(super) fn new(held: &Held, reason: Arc<str>) -> Self {
-        Self { reason, attempts: held.attempt, deliveries: held.deliveries }
+        Self { name: held.name.clone(), reason, attempts: held.attempt, deliveries: held.deliveries }
     }
 }
 
@@ -99,12 +103,35 @@ impl Consumer {
                     Settled::Ok
                 }
             };
+            // If the first reply was lost, the second finds the entry gone.
+            if result == Settled::Ok || (entry.is_repeat() && result == Settled::Fenced && !fenced) {
+                let DeadLetter { name, attempts, reason, .. } = &entry.detail;
+                cx.report(self.dead_letter_warning(name, *attempts, reason, result == Settled::Ok));
+            }
             cx.stats.fenced += u64::from(result == Settled::Fenced);
             self.conclude(at, entry.confirm, result, cx);
         }
         cx.stats.dead += u64::from(dead);
         self.tally.add(Counted::DeadLettered, u64::from(dead));
         self.note_acked(at, source, u64::from(dead), cx);
+    }
+
+    pub(in crate::machine::consumer) fn dead_letter_warning(
+        &self,
+        name: &JobName,
+        attempts: u32,
+        reason: &str,
+        is_certain: bool,
+    ) -> Diagnostic {
+        let (source, topic) = (self.spec.describe(), self.spec.topic.name());
+        let verb = if is_certain { "is" } else { "is probably" };
+        let plural = if attempts == 1 { "" } else { "s" };
+        let summary = format!("{name} of {source} {verb} a dead letter after {attempts} attempt{plural}");
+        let see = match name {
+            JobName::Message(id) => command("dlq show", &[topic, &String::from_utf8_lossy(id)]),
+            JobName::Entry(_) => command("dlq list", &[topic]),
+        };
+        Diagnostic::per_message("dead_lettered", &source, &summary, reason).with_remedy(format!("see {see}"))
     }
 
     pub(in crate::machine::consumer) fn on_dead_letter_orphan(&mut self, at: u32) {

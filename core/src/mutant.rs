@@ -270,6 +270,8 @@ mutants! {
     MissingReplicaIgnored, "missing-replica-ignored", "a new client uses a listed primary at once although it lacks a replica";
     ExpiredNotVisited, "expired-not-visited", "a client never returns to a listed broker that has expired";
     BrakeWithoutEvidence, "brake-without-evidence", "a failing worker pauses although no other worker succeeds";
+    SuspectsOverlap, "suspects-overlap", "suspected poison messages of different subscriptions run together";
+    LastAttemptShared, "last-attempt-shared", "the last attempt after a crash runs beside other jobs";
     PayloadPagesDropped, "payload-pages-dropped", "a read with separate payloads delivers only its first page";
 }
 

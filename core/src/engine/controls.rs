@@ -122,6 +122,11 @@ impl Engine {
         })
     }
 
+    /// Tells a message's broker whether its present delivery uses an attempt if this process crashes.
+    pub(crate) fn set_counted(&mut self, now: Now, delivery: DeliveryId, is_counted: bool) -> Option<OpId> {
+        self.submit_with_settlements(now, self.consumers.count_call(delivery, is_counted)?)
+    }
+
     /// Acknowledges a cancelled job. It does not count as handled, so a later send of its name is no duplicate.
     pub(crate) fn skip_cancelled(&mut self, now: Now, delivery: DeliveryId, tell: bool) -> Result<(), Stale> {
         self.consumers.note_skipped(delivery, true);

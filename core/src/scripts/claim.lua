@@ -6,7 +6,7 @@
 -- to skip, and 'not-last' to skip the entries with one attempt left after a failed one.
 -- A consumer that tracks jobs adds 'track LIFETIME CEILING', as for track.lua.
 -- Reply: {cursor, {{id, deliveries, fields}...}, {dead-lettered ids}, {trimmed ids}}, or {'fenced'}. If 'details' is
--- among the ids, {{message id or '', attempts} for each dead letter} follows.
+-- among the ids, {{message id or '', attempts} for each dead letter} follows, and 1 if a suspect was left.
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[3], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
 local g, me, from, page = ARGV[1], ARGV[2], ARGV[5], tonumber(ARGV[8])
 local hand = {}
@@ -21,7 +21,7 @@ for _, owner in ipairs(from == '@others' and redis.call('XPENDING', KEYS[1], g)[
 end
 local cursor = #list == page and '(' .. list[page][1] or ''
 local got, dead, lost, room, ordered = {}, {}, {}, tonumber(ARGV[11]), ARGV[12] == '1'
-local deaths = {}
+local deaths, has_left = {}, 0
 local bytes, stamp = 0, stamper(KEYS[2], 'dead-ms')
 local is_adopted = not string.find(KEYS[1], 'stream:topic:', 1, true)
 local FLOTA_NAME = '%.' .. string.rep('%x', 16) .. '%.%d+$'
@@ -65,6 +65,7 @@ for i, p in ipairs(list) do
         deaths[#deaths + 1] = { name or '', had + before }
       elseif ordered then cursor = id; break end -- refused: it stays pending, and nothing may pass it
     elseif had >= tonumber(ARGV[10]) and room == 0 then
+      has_left = 1
       if ordered then cursor = id; break end
     elseif not (hand['not-last'] and had + before > 0 and had + before + 1 == tonumber(ARGV[9])) then
       if had >= tonumber(ARGV[10]) then room = room - 1 end
@@ -73,4 +74,4 @@ for i, p in ipairs(list) do
     end
   end
 end
-return hand.details and { cursor, got, dead, lost, deaths } or { cursor, got, dead, lost }
+return hand.details and { cursor, got, dead, lost, deaths, has_left } or { cursor, got, dead, lost }

@@ -4,6 +4,7 @@ mod brake;
 mod closing;
 mod failures;
 mod gated;
+mod isolation;
 mod lingering;
 mod receipts;
 mod subscribers;
@@ -23,6 +24,7 @@ use core::time::Duration;
 
 use self::closing::Closing;
 use self::failures::Failures;
+use self::isolation::Isolation;
 use self::lingering::Lingering;
 use self::receipts::Receipts;
 use self::subscribers::Subscriber;
@@ -41,7 +43,7 @@ use crate::driver::sockets::Gauge;
 use crate::driver::telemetry::{Metrics, Started};
 use crate::engine::Engine;
 use crate::id::{CallId, ListenerId, OpId, SubId};
-use crate::op::{Listen, Op, OpError, RejectReason};
+use crate::op::{Listen, Op, OpError, Outcome, RejectReason};
 use crate::options::Options;
 use crate::output::Event;
 use crate::sync::Arc;
@@ -62,6 +64,7 @@ pub(super) struct Front {
     handlers: HandlerWatch,
     lingering: Lingering,
     troubles: Troubles,
+    isolation: Option<Box<Isolation>>,
     /// The failures of schedulers, which drop them when they recover or stop.
     degraded: Vec<Weak<Diagnostic>>,
     gates: Option<Box<Gates>>,
@@ -113,6 +116,7 @@ impl Front {
             handlers: HandlerWatch::new(options),
             lingering: Lingering::default(),
             troubles: Troubles::new(options.settings().slow_when_failing),
+            isolation: None,
             degraded: Vec::new(),
             gates: None,
             ending: Vec::new(),
@@ -345,6 +349,7 @@ impl Front {
             self.ending.iter().map(|(grace_end, _)| *grace_end).min(),
             self.failures.deadline(),
             self.troubles.deadline(),
+            self.isolation.as_ref().and_then(|isolation| isolation.deadline()),
             self.lingering.deadline(),
             self.receipts.deadline(),
             self.gates.as_ref().and_then(|gates| gates.deadline()),
@@ -378,23 +383,7 @@ impl Front {
     /// Records an engine event for the next [`publish`](Self::publish).
     pub(crate) fn event(&mut self, engine: &mut Engine, now: Now, event: Event) {
         match event {
-            Event::Done { op, result } => {
-                if let Some(gates) = self.gates.as_mut().filter(|gates| gates.awaits(op)) {
-                    return gates.on_done(engine, now, op, result);
-                }
-                let pending = self.pending.ops.remove(op);
-                if pending.is_none() && self.on_mark_reply(engine, now, op, &result) {
-                    return;
-                }
-                // A command has finished even if its reply is an error, which lookups expect for a missing key.
-                if result.is_err() && !matches!((&pending, &result), (Some((.., true)), Err(OpError::Refused(_)))) {
-                    self.count_failed(1);
-                }
-                if let Some((ticket, started, _)) = pending {
-                    self.metrics.finish(started, result.is_ok(), now.mono);
-                    self.completions.push(ticket, Completion::Op(result));
-                }
-            }
+            Event::Done { op, result } => self.on_done(engine, now, op, result),
             Event::Answered { call, result } => {
                 if result.is_err() {
                     self.count_failed(1);
@@ -438,6 +427,25 @@ impl Front {
             }
             Event::Warning(warning) => self.emit(engine, now, &FleetEvent::Warning((*warning).into())),
             Event::Stopped => self.stopped = true,
+        }
+    }
+
+    #[inline]
+    fn on_done(&mut self, engine: &mut Engine, now: Now, op: OpId, result: Result<Outcome, OpError>) {
+        if let Some((ticket, started, is_command)) = self.pending.ops.remove(op) {
+            // A command has finished even if its reply is an error, which lookups expect for a missing key.
+            if result.is_err() && !(is_command && matches!(result, Err(OpError::Refused(_)))) {
+                self.count_failed(1);
+            }
+            self.metrics.finish(started, result.is_ok(), now.mono);
+            self.completions.push(ticket, Completion::Op(result));
+        } else if let Some(gates) = self.gates.as_mut().filter(|gates| gates.awaits(op)) {
+            gates.on_done(engine, now, op, result);
+        } else {
+            self.on_mark_reply(engine, now, op, &result);
+            if let Some(isolation) = &mut self.isolation {
+                isolation.on_done(op);
+            }
         }
     }
 

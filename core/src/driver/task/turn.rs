@@ -354,6 +354,7 @@ impl<N: Net> Driver<N> {
             let output = self.engine.poll_output();
             if !self.execute(now, output)
                 && !self.front.advance_gates(&mut self.engine, now)
+                && !self.front.advance_isolation(&mut self.engine, now)
                 && !self.udp.as_mut().is_some_and(|udp| udp.flush(&mut self.engine, now))
             {
                 break;

@@ -12,6 +12,7 @@ use super::deliver::Via;
 use super::exclusive::Ownership;
 use super::reader::Reader;
 use super::streams::partition_of;
+use super::suspects::Holder;
 use super::{Consumer, Deliveries, JobName, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
@@ -27,7 +28,7 @@ use crate::time::Mono;
 /// An entry that was delivered this often without being settled is a *suspect*: a suspected poison message, which may
 /// have crashed its consumers.
 ///
-/// A subscription has one suspect in flight at a time, over all brokers. If it crashed with two, both would be charged
+/// An engine has [one suspect](super::suspects) in flight at a time. If it crashed with two, both would be charged
 /// with the crash, and the harmless one would be dead-lettered too. Other suspects stay pending, and are claimed when
 /// their turn comes.
 pub(super) const SUSPECT_FROM: u32 = 2;
@@ -193,8 +194,13 @@ impl Claims {
         self.skipped_own_suspects
     }
 
+    /// Whether a claim waits for its turn to return a suspect.
+    pub(super) fn has_skipped_suspects(&self) -> bool {
+        self.skipped_own_suspects || self.skipped_other_suspects || self.queued.iter().any(|job| job.halted)
+    }
+
     /// Whether the running claim may return a suspect, or a lost reply may have orphaned one.
-    fn may_bring_suspect(&self, now: Mono) -> bool {
+    pub(super) fn may_bring_suspect(&self, now: Mono) -> bool {
         self.running.as_ref().is_some_and(|job| job.suspects > 0)
             || self.orphaned_suspect_until.is_some_and(|until| now < until)
     }
@@ -317,6 +323,9 @@ impl Consumer {
         // With tenant queues, claimed entries are put back, and the takes keep suspects apart.
         let has_tenants = self.tenancy.is_some();
         job.suspects = if has_tenants { page } else { self.suspects_allowed(at, job.concerns(&own), cx.now.mono) };
+        if job.suspects > 0 && !has_tenants {
+            self.holder.take();
+        }
         self.credit.reserve(page);
         let topic = self.spec.topic.name();
         let keys = alloc::vec![source, key::dead_letters(topic), key::owners(topic, &self.spec.group)];
@@ -378,6 +387,9 @@ impl Consumer {
     /// How many suspects a claim by reader `at` may return: none while one is in flight or may arrive from any broker.
     /// A claim of the reader's `own` entries ignores its own orphaned suspect, which it is about to recover.
     fn suspects_allowed(&self, at: u32, own: bool, now: Mono) -> u32 {
+        if self.holder == Holder::Other {
+            return 0;
+        }
         let others = self.readers.indexed().filter(|(_, of)| !(own && *of == at));
         let asked = others.filter(|(reader, _)| reader.claims.may_bring_suspect(now)).map(|_| 1).sum();
         SUSPECTS.saturating_sub(self.suspects).saturating_sub(asked)
@@ -437,7 +449,8 @@ impl Consumer {
             cx.stats.misshapen += 1;
         }
         // If no further suspect was allowed, the script may have skipped some.
-        let passed_over = self.tenancy.is_none() && (job.suspects == 0 || self.suspects > 0);
+        let may_have_skipped = self.tenancy.is_none() && (job.suspects == 0 || self.suspects > 0);
+        let passed_over = details.get(1).and_then(|flag| flag.as_int()).map_or(may_have_skipped, |flag| flag == 1);
         let Some(reader) = self.readers.get_mut(at) else { return };
         if self.tenancy.is_some() {
             reader.takes.want();

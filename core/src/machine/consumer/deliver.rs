@@ -105,7 +105,10 @@ impl Consumer {
         let count = batch.deliveries(index).max(1);
         // The count includes this delivery.
         let suspect = count > claim::SUSPECT_FROM;
-        self.suspects += u32::from(suspect);
+        if suspect {
+            self.suspects += 1;
+            self.holder.take();
+        }
         self.credit.on_delivered();
         reader.held += 1;
         let (partition, retry, fence) = (partition_of(stream), is_retry_stream(stream), reader.fence(stream));

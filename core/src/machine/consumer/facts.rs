@@ -5,8 +5,10 @@ use core::time::Duration;
 
 use super::reader::Reader;
 use super::{Consumers, JobName};
+use crate::command::{By, Command};
 use crate::effect::Cx;
 use crate::id::{DeliveryId, SubId};
+use crate::op::Call;
 use crate::output::Delivery;
 use crate::session::Counted;
 use crate::time::Mono;
@@ -35,6 +37,13 @@ impl Consumers {
 
     pub(crate) fn was_interrupted(&self, delivery: DeliveryId) -> bool {
         self.subs.deliveries().get(delivery).is_some_and(|held| held.was_interrupted)
+    }
+
+    pub(crate) fn count_call(&self, delivery: DeliveryId, is_counted: bool) -> Option<Call> {
+        let held = self.subs.deliveries().get(delivery)?;
+        let consumer = self.subs.get(held.sub)?;
+        let eval = consumer.count_script(held, held.deliveries.saturating_sub((!is_counted).into()))?;
+        Some(Call { broker: self.reader_of(delivery)?.broker?, command: Command::Eval(eval.into(), By::Text) })
     }
 
     pub(crate) fn is_paused(&self, sub: SubId) -> bool {

@@ -10,7 +10,7 @@
 //! | attach to a broker | [`readers`], [`register`], [`streams`], [`group_state`], [`exclusive`] |
 //! | decide what to send | [`flush`], [`credit`], [`prefetch`], [`shortage`], [`throttle`], [`agenda`] |
 //! | share the work in a large group | [`crowd`], [`wake`] |
-//! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`released`], [`bucket`], [`tenants`], [`replies`] |
+//! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`suspects`], [`released`], [`bucket`], [`tenants`], [`replies`] |
 //! | deliver messages | [`bodies`], [`deliver`], [`dedupe`], [`order`] |
 //! | settle and clean up | [`outbox`], [`trim`], [`stop`] |
 
@@ -45,6 +45,7 @@ mod scan;
 mod shortage;
 mod stop;
 mod streams;
+mod suspects;
 mod tenants;
 mod throttle;
 mod trim;
@@ -109,6 +110,7 @@ struct Consumer {
     shortage: shortage::Shortage,
     /// The number of [suspects](claim::SUSPECT_FROM) in flight.
     suspects: u32,
+    holder: suspects::Holder,
     dirty: flush::Dirty,
 
     queues: OrderingQueues,
@@ -238,7 +240,8 @@ impl Consumers {
         };
         self.subscriptions += 1;
         let name = alloc::format!("{}.{}", self.name, self.subscriptions).into();
-        let id = self.subs.insert_with(|id| Consumer::new(id, spec, name, cx));
+        let holder = self.holder_for_new();
+        let id = self.subs.insert_with(|id| Consumer { holder, ..Consumer::new(id, spec, name, cx) });
         let known = self.subs.contacts();
         let Some((consumer, deliveries)) = self.subs.split_mut(id) else { return Ok(id) };
         for (broker, contact) in known {
@@ -432,6 +435,7 @@ impl Consumers {
         consumer.expire_leases(at, deliveries, cx);
         let is_simple = matches!(tag, TopicTag::Read | TopicTag::Ack) && !matches!(reply, Reply::Error(_));
         consumer.on_reply(at, tag, &reply, deliveries, cx);
+        let is_holder = consumer.holder.is_this();
         // These replies carry the server's time, which later subscriptions need too.
         if matches!(tag, TopicTag::Ensure | TopicTag::Due | TopicTag::Turn)
             && !matches!(reply, Reply::Error(_))
@@ -439,6 +443,9 @@ impl Consumers {
             && let Some(contact) = self.subs.contact_mut(broker)
         {
             contact.set_clock_offset(offset_ms);
+        }
+        if is_holder {
+            self.update_holder(sub, cx);
         }
         self.mark_one(sub, at, is_simple);
     }
@@ -503,6 +510,9 @@ impl Consumers {
                 consumer.drive_leases(deliveries, cx);
                 consumer.flush_dedupe(deliveries, cx);
                 consumer.flush(deliveries, cx);
+                if consumer.holder.is_this() {
+                    self.update_holder(sub, cx);
+                }
             }
         }
     }
@@ -563,6 +573,7 @@ impl Consumer {
             leaves_last_attempts: false,
             shortage: shortage::Shortage::default(),
             suspects: 0,
+            holder: suspects::Holder::Nobody,
             dirty: flush::Dirty::default(),
 
             queues: OrderingQueues::default(),

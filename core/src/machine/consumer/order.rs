@@ -317,11 +317,18 @@ impl Consumer {
         let due = cx.now.mono + after;
         let more = u32::from(counts);
         let (count, attempt) = (held.deliveries.saturating_add(more), held.attempt.saturating_add(more));
+        // A handler that returns has not crashed, and a blocking retry can keep other suspects waiting for hours.
+        let has_returned = matches!(verdict, Verdict::Retry { .. });
+        if held.suspect && has_returned {
+            self.suspects = self.suspects.saturating_sub(1);
+            self.resume_suspects(cx);
+        }
         // While the message waits, `started` means that the last delivery counts as an attempt.
         let again = deliveries.insert(Held {
             deliveries: count,
             attempt,
-            was_interrupted: held.was_interrupted && matches!(verdict, Verdict::Release { .. }),
+            was_interrupted: held.was_interrupted && !has_returned,
+            suspect: held.suspect && !has_returned,
             started: counts,
             charge: Charge::Usual,
             location: Location::AwaitingRetry,
@@ -348,22 +355,23 @@ impl Consumer {
         let Some(held) = deliveries.get_mut(id) else { return };
         held.location = Location::Delivered;
         let counts = core::mem::take(&mut held.started);
-        let (at, stream, entry, count) = (held.reader, held.stream, held.entry, held.deliveries);
         self.emit_delivery(delivery, cx);
         if !counts || self.tenancy.as_ref().is_some_and(Tenancy::has_limits) {
             return;
         }
-        let Some(reader) = self.readers.get(at) else { return };
-        let Some(key) = reader.streams.key(stream).cloned() else { return };
+        if let Some(eval) = self.count_script(held, held.deliveries) {
+            self.command(held.reader, Command::Eval(eval.into(), By::Sha1), TopicTag::CountDelivery, cx);
+        }
+    }
+
+    /// The script that sets the delivery count of a message on its broker.
+    pub(super) fn count_script(&self, held: &Held, count: u32) -> Option<Eval> {
+        let reader = self.readers.get(held.reader)?;
+        let key = reader.streams.key(held.stream)?.clone();
         let (group, me) = (Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone()));
-        let partition = partition_of(stream).into();
-        let args = alloc::vec![group, me, partition, reader.token(stream), entry.into(), count.into()];
+        let partition = partition_of(held.stream).into();
+        let args = alloc::vec![group, me, partition, reader.token(held.stream), held.entry.into(), count.into()];
         let keys = alloc::vec![key, key::owners(self.spec.topic.name(), &self.spec.group)];
-        self.command(
-            at,
-            Command::Eval(Eval { script: Script::Note, keys, args }.into(), By::Sha1),
-            TopicTag::CountDelivery,
-            cx,
-        );
+        Some(Eval { script: Script::Note, keys, args })
     }
 }

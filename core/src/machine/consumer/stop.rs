@@ -76,6 +76,9 @@ impl Consumers {
     /// Removes an ended subscription.
     pub(crate) fn remove(&mut self, sub: SubId, cx: &mut Cx<'_>) {
         let Some(mut consumer) = self.subs.remove_with_deliveries(sub) else { return };
+        if consumer.holder.is_this() {
+            self.free_holder(cx);
+        }
         for at in consumer.readers.indices() {
             consumer.abandon_confirmations(at, cx);
         }

@@ -121,6 +121,7 @@ impl Front {
             tickets: Vec::new(),
         };
         self.subscribers.insert(id, subscriber);
+        self.advance_trouble(engine, now, id);
         self.completions.push(ticket, Completion::Subscribed);
     }
 
@@ -161,18 +162,23 @@ impl Front {
     }
 
     pub(super) fn deliver(&mut self, engine: &mut Engine, now: Now, delivery: Delivery) {
-        if delivery.attempt > 1 && self.leaves_to_others(engine, now, &delivery) {
-            let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
-            return;
-        }
-        let takes = |of: &&mut Subscriber| {
+        let takes = self.subscribers.get_mut(delivery.sub).is_some_and(|of| {
             !of.is_leaving() && (of.kind == Kind::OrderedTopic || !self.troubles.is_paused(delivery.sub))
-        };
-        let Some(subscriber) = self.subscribers.get_mut(delivery.sub).filter(takes) else {
-            // The subscription ended or paused while this delivery was in transit.
+        });
+        // The subscription may have ended or paused while this delivery was in transit.
+        if !takes || (delivery.attempt > 1 && self.leaves_to_others(engine, now, &delivery)) {
             let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
-            return;
-        };
+        } else if delivery.attempt == 1 && self.isolation.is_none() {
+            self.pass_on(engine, now, delivery);
+        } else if let Some(delivery) = self.isolate(engine, now, delivery) {
+            self.pass_on(engine, now, delivery);
+        }
+    }
+
+    /// Passes a delivery to its gate, or else to its queue.
+    #[inline]
+    pub(super) fn pass_on(&mut self, engine: &Engine, now: Now, delivery: Delivery) {
+        let Some(subscriber) = self.subscribers.get_mut(delivery.sub) else { return };
         if let Some(gates) = self.gates.as_mut().filter(|gates| gates.has_gate(delivery.sub)) {
             return gates.on_delivery(engine, now.mono, delivery);
         }
@@ -202,7 +208,8 @@ impl Front {
         if let Some(at) = unpublished {
             subscriber.deliveries.remove(at);
         }
-        if unpublished.is_some() || subscriber.queue.retract(delivery) {
+        let is_held = self.isolation.as_ref().is_some_and(|isolation| isolation.holds(delivery));
+        if unpublished.is_some() || is_held || subscriber.queue.retract(delivery) {
             self.release(engine, now, delivery);
         }
         self.gates.iter_mut().for_each(|gates| gates.release(engine, now, sub, Some(delivery)));
@@ -238,14 +245,15 @@ impl Front {
     /// Releases the deliveries that the application has not yet taken.
     pub(super) fn release_untaken(&mut self, engine: &mut Engine, now: Now, sub: SubId) {
         let Some(subscriber) = self.subscribers.get_mut(sub) else { return };
-        let unpublished = mem::take(&mut subscriber.deliveries);
+        let mut unpublished = mem::take(&mut subscriber.deliveries);
+        unpublished.extend(self.isolation.iter_mut().flat_map(|isolation| isolation.take_deferred(sub)));
         for delivery in subscriber.queue.reclaim().into_iter().chain(unpublished) {
             self.release(engine, now, delivery.delivery);
         }
         self.gates.iter_mut().for_each(|gates| gates.release(engine, now, sub, None));
     }
 
-    fn release(&mut self, engine: &mut Engine, now: Now, delivery: DeliveryId) {
+    pub(super) fn release(&mut self, engine: &mut Engine, now: Now, delivery: DeliveryId) {
         let _ = self.settle(engine, now, (delivery, Decision::Verdict(UNSTARTED)), true, false);
     }
 }

@@ -200,22 +200,15 @@ impl Front {
         true
     }
 
-    /// Returns `false` if the operation is no request for a success mark.
+    /// Handles the end of an operation, if it is a request for a success mark.
     #[cold]
-    pub(super) fn on_mark_reply(
-        &mut self,
-        engine: &mut Engine,
-        now: Now,
-        op: OpId,
-        result: &Result<Outcome, OpError>,
-    ) -> bool {
-        let Some(sub) = self.troubles.requests.remove(&op) else { return false };
+    pub(super) fn on_mark_reply(&mut self, engine: &mut Engine, now: Now, op: OpId, result: &Result<Outcome, OpError>) {
+        let Some(sub) = self.troubles.requests.remove(&op) else { return };
         if let Some(trouble) = self.troubles.all.get_mut(&sub) {
             let number = if let Ok(Outcome::Reply(reply)) = result { reply.view().as_int() } else { None };
             trouble.on_mark_reply(number, engine, now.mono);
             self.advance_trouble(engine, now, sub);
         }
-        true
     }
 
     /// Brings the pauses and the marks of all subscriptions up to date.
@@ -237,7 +230,10 @@ impl Front {
         }
         trouble.brake.on_time(now.mono);
         self.troubles.deadline = self.troubles.deadline.min(trouble.brake.deadline()).min(trouble.mark.deadline());
-        let throttle = trouble.throttle();
+        let mut throttle = trouble.throttle();
+        if self.isolation.is_some() && kind != Kind::Service {
+            throttle.most = 0;
+        }
         if mem::replace(&mut trouble.applied, throttle) == throttle {
             return;
         }

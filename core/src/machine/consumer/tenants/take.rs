@@ -18,6 +18,7 @@ use super::super::deliver::Via;
 use super::super::order::QueueId;
 use super::super::reader::Reader;
 use super::super::streams::partition_of;
+use super::super::suspects::Holder;
 use super::super::wake::Role;
 use super::super::{Consumer, Deliveries, Task};
 use crate::command::Command;
@@ -401,7 +402,8 @@ impl Consumer {
         let queue = self.queue_of(at, partition_of(stream), batch.field(index, b"key"));
         // Another consumer may have claimed and put back an entry whose handler still runs here.
         let is_held = || self.held_of(at, stream, false, deliveries).any(|held| held == entry);
-        let conflicts = (count > SUSPECT_FROM && self.suspects > 0) || (count > 1 && is_held());
+        let has_suspect = self.suspects > 0 || self.holder == Holder::Other;
+        let conflicts = (count > SUSPECT_FROM && has_suspect) || (count > 1 && is_held());
         let Some(reader) = self.readers.get_mut(at) else { return false };
         let would_overtake = queue.is_some_and(|queue| reader.takes.interrupted.contains(&queue));
         let wait = match via {

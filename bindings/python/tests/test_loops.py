@@ -174,16 +174,20 @@ def test_a_log_handler_that_fails_neither_hides_a_report_nor_stops_the_worker(fl
 
 def test_a_log_handler_can_send_while_the_background_thread_logs_and_many_threads_wait(monkeypatch, fleet):
     class Sender(logging.Handler):
+        def handle(self, record):
+            codes.append(record.code)
+            return super().handle(record)
+
         def emit(self, record):
             if record.code == "handler_failed":
-                until(lambda: jobs[0].aborted)
+                # The background thread then waits for this handler's lock.
+                until(lambda: "handler_timeouts" in codes)
                 sent.append(fleet.topic("logs").send_all([1]))
 
     def handle(job):
-        jobs.append(job)
         raise flota.Reject
 
-    jobs, sent = [], []
+    codes, sent = [], []
     monkeypatch.setattr("flota._client.DIRECT_QUEUES", 0)
     monkeypatch.setattr(logging.getLogger("flota"), "handlers", [Sender()])
     with flota.Worker(fleet.topic("t").group("g", handler_timeout=0.5).handler(handle)):

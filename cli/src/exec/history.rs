@@ -61,7 +61,7 @@ impl History {
     }
 
     pub(super) fn on_timeout(&mut self, timeout: Duration) {
-        self.timeouts.record("commands were killed", timeout);
+        self.timeouts.record("command(s) were killed", timeout);
     }
 
     /// Fails if no command could start for `patience`.

@@ -1,9 +1,8 @@
-//! Warns when many handlers time out.
+//! Warns when handlers time out.
 
 use std::time::{Duration, Instant};
 
-/// The timeouts that lead to a warning, and the shortest time between two warnings.
-const TIMEOUTS: u32 = 3;
+/// The shortest time between two warnings.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
@@ -13,10 +12,10 @@ pub(crate) struct Timeouts {
 }
 
 impl Timeouts {
-    /// `ended` says what became of the handlers, as in `commands were killed`.
+    /// `ended` says what became of the handlers, as in `command(s) were killed`.
     pub(crate) fn record(&mut self, ended: &str, timeout: Duration) {
         self.unreported += 1;
-        if self.unreported >= TIMEOUTS && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+        if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
             self.warned_at = Some(Instant::now());
             tracing::warn!(
                 code = "handler_timeouts",

@@ -120,7 +120,10 @@ impl Application {
         let result = timeout(self.timeout, exchange).await;
         monitoring::on_handler_ended(result.is_err(), self.timeout);
         result.unwrap_or_else(|_| {
-            self.timeouts.lock().unwrap_or_else(PoisonError::into_inner).record("requests were aborted", self.timeout);
+            self.timeouts
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .record("request(s) were aborted", self.timeout);
             Err(Fault::Failed(format!("no complete response after {} s", self.timeout.as_secs_f64())))
         })
     }

@@ -50,6 +50,8 @@ pub(crate) enum Message {
     AwaitResume { queue: Arc<Queue>, ticket: Ticket },
     /// Handlers of these deliveries are running.
     Started(Vec<DeliveryId>),
+    /// A handler reports its progress, in percent.
+    Progress(DeliveryId, u8),
     /// Answered with `Subscribed` or `Rejected`. Deliveries go to the queue.
     Subscribe { sub: Box<(Source, Option<Controlled>)>, prefetch: Prefetch, queue: Arc<Queue>, ticket: Ticket },
     /// Changes a subscription's prefetch settings.

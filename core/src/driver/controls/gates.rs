@@ -192,11 +192,7 @@ impl Gates {
         self.has_changed = true;
         match request {
             Request::Demand => {}
-            Request::Note(delivery, note) => {
-                if let Some(admitted) = self.gates.values_mut().map(Gate::admitted).find(|of| of.contains(delivery)) {
-                    admitted.note(delivery, note);
-                }
-            }
+            Request::Note(delivery, note) => self.note(delivery, note),
             Request::Pair(name, ticket) => {
                 let brokers = &self.shared.brokers;
                 let pair = if brokers.has_record(&name, now.mono) { brokers.all(&name) } else { Pair::new() };
@@ -205,6 +201,12 @@ impl Gates {
             Request::Script(broker, call, ticket) => {
                 self.shared.io(engine, now).send(broker, call, Tag::Handle(ticket))
             }
+        }
+    }
+
+    pub(in crate::driver) fn note(&mut self, delivery: DeliveryId, note: Note) {
+        if let Some(admitted) = self.gates.values_mut().map(Gate::admitted).find(|of| of.contains(delivery)) {
+            admitted.note(delivery, note);
         }
     }
 

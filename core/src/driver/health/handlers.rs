@@ -10,6 +10,7 @@ use crate::diagnostic::Diagnostic;
 use crate::driver::message::{Queue, Unattended};
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};
+use crate::machine::consumer::JobName;
 use crate::op::Verdict;
 use crate::options::Options;
 use crate::sync::Arc;
@@ -74,18 +75,29 @@ impl HandlerWatch {
         self.timeouts.remove(&sub);
     }
 
-    /// Records a timeout. Returns a warning if there have been several.
-    pub(in crate::driver) fn on_timeout(&mut self, sub: SubId, now: Mono) -> Option<Diagnostic> {
+    /// Records a timeout. Returns a warning unless there is a recent one.
+    pub(in crate::driver) fn on_timeout(&mut self, sub: SubId, job: Option<&JobName>, now: Mono) -> Option<Diagnostic> {
         let watched = self.subscriptions.get_mut(&sub)?;
         let timeouts = self.timeouts.entry(sub).or_insert(Timeouts { count: 0, last: now });
         *timeouts = Timeouts { count: timeouts.count.saturating_add(1), last: now };
         watched.unreported = watched.unreported.saturating_add(1);
-        (watched.unreported >= TIMEOUTS && now >= watched.next_warning).then(|| {
+        (now >= watched.next_warning).then(|| {
             watched.next_warning = now + WARNING_PAUSE;
-            let message =
-                format!("{} handlers of {} timed out", core::mem::take(&mut watched.unreported), watched.source);
+            let (source, timeout) = (&watched.source, watched.limit.saturating_sub(MARGIN));
+            let job = job.map(|name| format!(" ({name})")).unwrap_or_default();
+            let message = match core::mem::take(&mut watched.unreported) {
+                1 => format!("a handler of {source}{job} timed out after {timeout:?}"),
+                count => format!("{count} handlers of {source} timed out after {timeout:?}"),
+            };
             Diagnostic::warning("handler_timeouts", message).with_remedy(TIMEOUT_REMEDY)
         })
+    }
+
+    /// A handler that reports progress is not stuck, even if it keeps the application from taking messages.
+    pub(in crate::driver) fn on_progress(&mut self, sub: SubId) {
+        if let Some(watched) = self.subscriptions.get_mut(&sub) {
+            watched.unattended = None;
+        }
     }
 
     /// Call it before the engine settles the delivery.
@@ -96,7 +108,8 @@ impl HandlerWatch {
         }
     }
 
-    /// Why handlers are not healthy. `timed_out` gives the earliest timeout of a subscription's running handlers.
+    /// Why handlers are not healthy. `timed_out` gives the earliest timeout of a subscription's running handlers, where a
+    /// later report of progress takes the place of the timeout.
     pub(in crate::driver) fn reasons(
         &mut self,
         now: Mono,
@@ -143,10 +156,14 @@ impl Watched {
     fn check_returned(&self, timed_out: Mono, now: Mono) -> Option<Diagnostic> {
         let overdue = now.since(timed_out);
         (overdue > self.limit).then(|| {
-            let message =
-                format!("a handler of {} has not returned {} s after its timeout", self.source, overdue.as_secs());
-            Diagnostic::warning("consumer_stuck", message)
-                .with_remedy("restart the process, and find the call that blocks")
+            let message = format!(
+                "a handler of {} has not returned {} s after its timeout or last progress",
+                self.source,
+                overdue.as_secs()
+            );
+            Diagnostic::warning("consumer_stuck", message).with_remedy(
+                "restart the process, and find the call that blocks; for a long job, raise `handler_timeout`",
+            )
         })
     }
 

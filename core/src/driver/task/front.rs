@@ -199,6 +199,7 @@ impl Front {
                     let _ = engine.started(now, delivery);
                 }
             }
+            Message::Progress(delivery, percent) => self.on_progress(engine, delivery, percent, now.mono),
             Message::Subscribe { sub, prefetch, queue, ticket } => {
                 self.subscribe(engine, now, *sub, prefetch, queue, ticket)
             }
@@ -215,16 +216,7 @@ impl Front {
             Message::SendReport(ticket) => self.report_sends(engine, ticket),
             Message::Unsubscribe { queue, grace, ticket } => self.unsubscribe(engine, now, &queue, grace, ticket),
             Message::Listen { listen, heard, ticket } => self.listen(engine, now, listen, heard, ticket),
-            Message::Unlisten(heard) => {
-                if let Some(listener) = heard.listener() {
-                    // The caller that was waiting for the subscription to start is gone too.
-                    let ticket = self.listeners.remove(listener).and_then(|state| state.ticket);
-                    ticket.into_iter().for_each(|ticket| self.completions.push(ticket, Completion::Unsubscribed));
-                    // Stale here means that the engine has stopped.
-                    let _ = engine.unlisten(now, listener);
-                    self.metrics.unlistened(listener);
-                }
-            }
+            Message::Unlisten(heard) => self.unlisten(engine, now, &heard),
             Message::Taken { listener, messages } => engine.taken(now, listener, messages),
             Message::WakeAt { after, ticket } => self.wake_at(now.mono + after, ticket),
             Message::BeginRuns(count, ticket) => self.begin_runs(engine, now.mono, count, ticket),
@@ -301,7 +293,7 @@ impl Front {
             self.advance_troubles(engine, now);
         }
         while let Some((sub, delivery)) = self.lingering.next_overdue(now.mono) {
-            self.on_overdue(sub, delivery, now.mono);
+            self.on_overdue(engine, sub, delivery, now.mono);
         }
         for (_, sub) in self.ending.clone() {
             self.end_if_finished(sub, now.mono);
@@ -380,6 +372,17 @@ impl Front {
         }
     }
 
+    fn unlisten(&mut self, engine: &mut Engine, now: Now, heard: &ListenerQueue) {
+        let Some(listener) = heard.listener() else { return };
+        // The caller that was waiting for the subscription to start is gone too.
+        if let Some(ticket) = self.listeners.remove(listener).and_then(|state| state.ticket) {
+            self.completions.push(ticket, Completion::Unsubscribed);
+        }
+        // Stale here means that the engine has stopped.
+        let _ = engine.unlisten(now, listener);
+        self.metrics.unlistened(listener);
+    }
+
     /// Records an engine event for the next [`publish`](Self::publish).
     pub(crate) fn event(&mut self, engine: &mut Engine, now: Now, event: Event) {
         match event {
@@ -395,7 +398,7 @@ impl Front {
             }
             Event::Delivery(delivery) => self.deliver(engine, now, delivery),
             Event::Settled { delivery, result } => self.on_settled(delivery, result, now.mono),
-            Event::Overdue { sub, delivery } => self.on_overdue(sub, delivery, now.mono),
+            Event::Overdue { sub, delivery } => self.on_overdue(engine, sub, delivery, now.mono),
             Event::Fenced { sub, delivery } => self.fenced(engine, now, sub, delivery),
             Event::Partition(change) => self.emit(engine, now, &FleetEvent::Partition((*change).into())),
             Event::Unsubscribed { sub } => self.unsubscribed(engine, now, sub),

@@ -12,9 +12,12 @@ use crate::driver::message::Message;
 
 impl Job {
     /// Sets the progress in the job's [status](crate::driver::Group::status), from 0 to 100. It is written once a second, so
-    /// frequent calls cost no commands. It has no effect unless the group [tracks](crate::driver::Group::track) its jobs.
+    /// frequent calls cost no commands. Only a group that [tracks](crate::driver::Group::track) its jobs stores it.
+    ///
+    /// In any group, a handler that keeps calling this does not count as [stuck](crate::driver::Client::health).
     pub fn progress(&self, percent: u8) {
-        self.note(Note::Progress(percent.min(100)));
+        // If the driver has stopped, other consumers get the message.
+        let _ = self.origin.inbox.push(Message::Progress(self.delivery.delivery, percent.min(100)));
     }
 
     /// Sets the result that the job's [status](crate::driver::Group::status) has once the job is done. It has no effect

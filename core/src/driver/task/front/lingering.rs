@@ -34,6 +34,13 @@ impl Lingering {
         self.handlers.entry(delivery).or_insert(Handler { sub, deadline: now, has_settled: false });
     }
 
+    /// Counts a handler that has timed out as stuck only from now on.
+    pub(super) fn on_progress(&mut self, delivery: DeliveryId, now: Mono) {
+        if let Some(handler) = self.handlers.get_mut(&delivery).filter(|handler| !handler.has_settled) {
+            handler.deadline = now;
+        }
+    }
+
     /// Removes a handler. Returns its subscription, and whether it had settled its message.
     #[inline]
     pub(super) fn on_returned(&mut self, delivery: DeliveryId) -> Option<(SubId, bool)> {

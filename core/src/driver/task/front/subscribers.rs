@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use super::Front;
 use super::closing::Closing;
-use crate::driver::controls::Controlled;
+use crate::driver::controls::{Controlled, Note};
 use crate::driver::inbox::Ticket;
 use crate::driver::message::{Completion, Decision, Queue, Source};
 use crate::engine::Engine;
@@ -192,12 +192,22 @@ impl Front {
     }
 
     /// Tells the runner to cancel a handler.
-    pub(super) fn on_overdue(&mut self, sub: SubId, delivery: DeliveryId, now: Mono) {
-        self.handlers.on_timeout(sub, now).iter().for_each(|warning| self.reporter.report(warning));
+    pub(super) fn on_overdue(&mut self, engine: &Engine, sub: SubId, delivery: DeliveryId, now: Mono) {
+        let job = engine.job(delivery).map(|(name, _)| name);
+        self.handlers.on_timeout(sub, job, now).iter().for_each(|warning| self.reporter.report(warning));
         if let Some(subscriber) = self.subscribers.get_mut(sub) {
             self.lingering.on_overdue(sub, delivery, now);
             subscriber.overdue.push(delivery);
             self.touched.push(sub);
+        }
+    }
+
+    pub(super) fn on_progress(&mut self, engine: &Engine, delivery: DeliveryId, percent: u8, now: Mono) {
+        let Some((sub, _)) = engine.origin(delivery) else { return };
+        self.handlers.on_progress(sub);
+        self.lingering.on_progress(delivery, now);
+        if let Some(gates) = &mut self.gates {
+            gates.note(delivery, Note::Progress(percent));
         }
     }
 

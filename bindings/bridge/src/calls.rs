@@ -56,7 +56,7 @@ impl Bridge {
 
 async fn handle(shared: Arc<Shared>, runner: Token, content_type: &str, request: Request, stopping: Stopping) -> Reply {
     let offer = Offer::new(&shared, runner, None, request.headers().collect::<Vec<_>>(), request.bytes());
-    Reply(match offer.outcome(stopping).await {
+    Reply(match offer.outcome(Some(stopping)).await {
         Outcome::Done(body) => Payload::new(body).with_content_type(content_type).into_answer(),
         Outcome::Blocked => {
             drop(request.release_and_pause(BLOCKED));

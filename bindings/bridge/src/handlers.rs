@@ -1,11 +1,12 @@
 //! The calls of the host's handlers. Each is a future of a runner, which lasts until the host reports an outcome.
 
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use flota_tokio::{Job, Verdict};
+use flota_tokio::{Job, Stopping, Verdict};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
@@ -49,6 +50,8 @@ impl Outcome {
 /// Why a worker pauses after [`Outcome::Blocked`]. Without the pause, it would fetch the same message again.
 pub(crate) const BLOCKED: &str = "the process was too busy to start a handler within its timeout";
 
+const STOPPED: &str = "the worker has stopped, and the grace period is over";
+
 impl Bridge {
     /// Claims the work of a [`Kind::Handle`] event, directly before the handler is called. If this returns `true`, the host must
     /// [settle](Self::settle) it. Otherwise it has timed out or its runner is stopping, and another worker gets it.
@@ -77,18 +80,25 @@ struct Call {
     runner: Token,
     job: Option<Arc<Job>>,
     has_begun: bool,
+    /// The grace period is over, so the end of the process is not this handler's fault.
+    is_in_overtime: bool,
     /// Taken by the first outcome.
     outcome: Option<oneshot::Sender<Outcome>>,
 }
 
 impl Call {
     fn settle(&mut self, outcome: Outcome) {
+        let outcome = match outcome {
+            // A host reports an interrupted handler in this way. Unlike a snooze, a release keeps the order of its key.
+            Outcome::Snooze(Duration::ZERO) if self.is_in_overtime => Outcome::Release { has_begun: false },
+            outcome => outcome,
+        };
         // The receiver is dropped together with this call.
         let _ = self.outcome.take().map(|sender| sender.send(outcome));
     }
 
     fn release(&mut self) {
-        self.settle(Outcome::Release { has_begun: self.has_begun });
+        self.settle(Outcome::Release { has_begun: self.has_begun && !self.is_in_overtime });
     }
 }
 
@@ -114,6 +124,7 @@ pub(crate) struct Offer<'a> {
     shared: &'a Shared,
     token: Token,
     outcome: oneshot::Receiver<Outcome>,
+    is_done: bool,
 }
 
 impl<'a> Offer<'a> {
@@ -125,32 +136,44 @@ impl<'a> Offer<'a> {
         body: &[u8],
     ) -> Self {
         let (token, (sender, outcome)) = (shared.token(), oneshot::channel());
-        lock(&shared.handlers.0).insert(token, Call { runner, job, has_begun: false, outcome: Some(sender) });
+        lock(&shared.handlers.0)
+            .insert(token, Call { runner, job, has_begun: false, is_in_overtime: false, outcome: Some(sender) });
         shared.events.push(Kind::Handle, token, (runner.0, details), body);
-        Self { shared, token, outcome }
+        Self { shared, token, outcome, is_done: false }
     }
 
     /// Waits for the handler, also after `stopping` has completed.
-    pub(crate) async fn outcome(mut self, stopping: impl Future<Output = ()>) -> Outcome {
+    pub(crate) async fn outcome(mut self, stopping: Option<Stopping>) -> Outcome {
+        let stopping = async {
+            let mut stopping = stopping?;
+            (&mut stopping).await;
+            Some(stopping.has_timed_out())
+        };
         let outcome = tokio::select! {
             biased;
             outcome = &mut self.outcome => outcome,
-            () = stopping => {
-                self.interrupt();
+            Some(has_timed_out) = stopping => {
+                self.interrupt(has_timed_out);
                 (&mut self.outcome).await
             }
         };
+        self.is_done = matches!(outcome, Ok(Outcome::Done(_)));
         outcome.expect("the sender lives as long as the offer")
     }
 
-    fn interrupt(&self) {
+    fn interrupt(&self, has_timed_out: bool) {
         let mut calls = lock(&self.shared.handlers.0);
         let Some(call) = calls.get_mut(&self.token) else { return };
         match (call.has_begun, call.job.as_ref().is_some_and(|job| job.is_cancelled())) {
-            (false, true) => call.release(),
-            (false, false) => call.settle(Outcome::Blocked),
+            (false, false) if has_timed_out => call.settle(Outcome::Blocked),
+            (false, _) => call.release(),
             (true, true) => self.signal("cancelled", "the job was cancelled, or has lost its permit"),
-            (true, false) => self.signal("handler_timeout", "the handler has timed out"),
+            (true, false) if has_timed_out => self.signal("handler_timeout", "the handler has timed out"),
+            (true, false) => {
+                call.is_in_overtime = true;
+                self.signal("stopped", STOPPED);
+                self.shared.runners.on_overtime(call.runner);
+            }
         }
     }
 
@@ -161,12 +184,16 @@ impl<'a> Offer<'a> {
 
 impl Drop for Offer<'_> {
     fn drop(&mut self) {
-        let call = lock(&self.shared.handlers.0).remove(&self.token);
-        let Some(call) = call.filter(|call| call.has_begun && call.outcome.is_some()) else { return };
-        if self.shared.runners.is_running_scheduler(call.runner) {
-            self.signal("handler_timeout", "the handler has timed out");
-        } else {
-            self.signal("stopped", "the worker has stopped, and the grace period is over");
+        let Some(call) = lock(&self.shared.handlers.0).remove(&self.token) else { return };
+        let is_running = call.has_begun && call.outcome.is_some();
+        if is_running && self.shared.runners.is_running_scheduler(call.runner) {
+            return self.signal("handler_timeout", "the handler has timed out");
+        }
+        if is_running {
+            self.signal("stopped", STOPPED);
+        }
+        if is_running || (call.is_in_overtime && !self.is_done) {
+            self.shared.interrupted.fetch_add(1, Ordering::Relaxed);
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use flota_tokio::{Error, ErrorKind, Job, Message, Pool, Stopper, Stopping, Verdict};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 use crate::diagnostics::warning;
 use crate::events::Kind;
@@ -16,6 +16,9 @@ use crate::handlers::{BLOCKED, Offer, Outcome};
 use crate::options::{Builder, Fields, consuming, sending};
 use crate::shared::Shared;
 use crate::{Bridge, Destination, Failure, Token};
+
+/// How long a stop waits beyond the grace period, so that the messages of handlers that obey are released before it resolves.
+const RESPONSE: Duration = Duration::from_millis(500);
 
 /// A consumer's settings, with its grace period if the host has set one.
 pub struct Group(pub(crate) flota_tokio::Group, Option<Duration>);
@@ -84,7 +87,17 @@ impl Bridge {
             .send_modify(|all| _ = all.insert(token, Runner { role, grace, stopper, state: State::Running }));
         let registration = Registration(Arc::clone(&self.shared), token);
         self.request_as(token, async move {
-            let (result, Registration(shared, _)) = (run.await, &registration);
+            let shared = Arc::clone(&registration.0);
+            let mut run = Box::pin(run);
+            let result = tokio::select! {
+                biased;
+                result = &mut run => result,
+                () = shared.runners.detached(token) => {
+                    // The host may exit now. If it stays, its handlers keep their messages.
+                    tokio::spawn(async move { drop((run.await, registration)) });
+                    return Ok(());
+                }
+            };
             match result {
                 Err(error) if error.kind() == ErrorKind::Closed && shared.runners.was_told_to_stop(token) => Ok(()),
                 result => result.map_err(|error| shared.failure(&error)),
@@ -97,8 +110,10 @@ async fn handle(shared: Arc<Shared>, runner: Token, job: Job, stopping: Stopping
     let job = Arc::new(job);
     let fence = job.fence().map(|fence| (&*fence.scope.store, fence.token.to_string()));
     let key = job.key().map(String::from_utf8_lossy);
-    let details = (job.id(), key, text_headers(job.headers()), job.attempt(), job.partition(), fence, job.is_last_attempt());
-    let outcome = Offer::new(&shared, runner, Some(Arc::clone(&job)), details, job.body()).outcome(stopping).await;
+    let details =
+        (job.id(), key, text_headers(job.headers()), job.attempt(), job.partition(), fence, job.is_last_attempt());
+    let outcome =
+        Offer::new(&shared, runner, Some(Arc::clone(&job)), details, job.body()).outcome(Some(stopping)).await;
     let job = Arc::into_inner(job).expect("the offer has ended");
     match &outcome {
         Outcome::Done(result) if !result.is_empty() => {
@@ -121,7 +136,7 @@ pub(crate) fn text_headers<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])
 
 async fn build(shared: Arc<Shared>, runner: Token, tick: SystemTime, message: Message) -> Result<Message, String> {
     let tick_ms = tick.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    match Offer::new(&shared, runner, None, tick_ms, b"").outcome(pending()).await {
+    match Offer::new(&shared, runner, None, tick_ms, b"").outcome(None).await {
         Outcome::Done(body) => Ok(Message { body, ..message }),
         Outcome::Retry(reason, _) | Outcome::Reject(reason) => Err(reason),
         _ => Err("the client is closing".into()),
@@ -146,12 +161,16 @@ struct Runner {
     state: State,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
     Running,
     /// The client is closing, and ends the runner in its own order.
     Closing,
     Stopping,
+    /// The grace period is over, and handlers are still running.
+    Overtime,
+    /// For the host, the runner has ended.
+    Detached,
 }
 
 /// Removes a runner when its task ends, even by a panic.
@@ -164,18 +183,51 @@ impl Drop for Registration {
 }
 
 impl Runners {
-    /// Tells the chosen runners to stop at once, and returns a future for their end.
+    /// Tells the chosen runners to stop at once. The future does not wait for handlers that ignore the end of the grace period.
     pub(crate) fn stop(&self, is_chosen: impl Fn(Token, Role) -> bool) -> BoxFuture<'static, ()> {
+        self.stop_until(is_chosen, |runner| runner.state == State::Detached)
+    }
+
+    /// Like [`stop`](Self::stop), but waits for those handlers too, up to their timeouts.
+    pub(crate) fn end(&self, is_chosen: impl Fn(Token, Role) -> bool) -> BoxFuture<'static, ()> {
+        self.stop_until(is_chosen, |_| false)
+    }
+
+    fn stop_until(
+        &self,
+        is_chosen: impl Fn(Token, Role) -> bool,
+        is_over: fn(&Runner) -> bool,
+    ) -> BoxFuture<'static, ()> {
         let mut chosen = Vec::new();
         self.0.send_modify(|all| {
             for (token, runner) in all.iter_mut().filter(|(token, runner)| is_chosen(**token, runner.role)) {
-                runner.state = State::Stopping;
+                runner.state = runner.state.max(State::Stopping);
                 runner.stopper.stop();
                 chosen.push(*token);
             }
         });
         let mut changes = self.0.subscribe();
-        Box::pin(async move { drop(changes.wait_for(|all| !chosen.iter().any(|token| all.contains_key(token))).await) })
+        Box::pin(async move {
+            drop(changes.wait_for(|all| chosen.iter().all(|token| all.get(token).is_none_or(is_over))).await)
+        })
+    }
+
+    pub(crate) fn on_overtime(&self, runner: Token) {
+        self.advance(runner, State::Overtime);
+    }
+
+    async fn detached(&self, runner: Token) {
+        drop(self.0.subscribe().wait_for(|all| all.get(&runner).is_some_and(|it| it.state == State::Overtime)).await);
+        sleep(RESPONSE).await;
+        self.advance(runner, State::Detached);
+    }
+
+    fn advance(&self, runner: Token, state: State) {
+        self.0.send_modify(|all| {
+            if let Some(runner) = all.get_mut(&runner) {
+                runner.state = runner.state.max(state);
+            }
+        });
     }
 
     pub(crate) fn longest_grace(&self) -> Duration {

@@ -32,6 +32,8 @@ pub(crate) struct Parts {
     pub(crate) backlog: Backlog,
     pub(crate) log: Log,
     pub(crate) abortable: Mutex<HashMap<Token, AbortHandle>>,
+    /// The handlers that a stop has kept from finishing.
+    pub(crate) interrupted: AtomicU64,
     tokens: AtomicU64,
 }
 
@@ -62,6 +64,7 @@ impl Shared {
             runners: Runners::default(),
             backlog,
             abortable: Mutex::default(),
+            interrupted: AtomicU64::new(0),
             tokens: AtomicU64::new(1),
         });
         let shared = Arc::new(Self { events: Events::default(), parts });

@@ -135,8 +135,9 @@ export class Fleet {
   }
 
   /**
-   * Stops all runners and listeners. Running handlers and unfinished sends have the `grace` period, by default 10 s or the longest
-   * of a runner. Rejects with `Ambiguous` if a failed primary may have lost messages that it had confirmed.
+   * Stops all runners and listeners. It waits for running handlers, up to their timeouts, and then gives unfinished sends 10 s or
+   * the longest `grace` of a runner. The option `grace` limits both; other workers then get the jobs that are still running.
+   * Rejects with `Ambiguous` if a failed primary may have lost messages that it had confirmed.
    */
   async close(options?: Optional<{ grace: Duration }>): Promise<CloseReport> {
     return { failed: await (this.#closed ??= this.#client.close(encodeOptions(options))) };

@@ -34,7 +34,7 @@ export type GroupOptions = Optional<{
   start: 'oldest' | 'now';
   /** Aborts `job.signal` after this time. Default: 25 s. */
   handlerTimeout: Duration;
-  /** How long running handlers may continue after a stop. Default: 10 s. */
+  /** Aborts `job.signal` this long after a stop. Default: 10 s. */
   grace: Duration;
   /** How long a dead worker keeps its messages. A blocked event loop does not count. Default: 30 s, or 15 s if `partitioned`. */
   claimAfter: Duration;

@@ -49,7 +49,7 @@ export class Job<T = unknown> extends Message<T> {
 
   /**
    * Aborts at the handler's timeout, on a cancellation, and when the grace period of a stop ends. Its reason is an `Aborted`.
-   * In the first two cases, the job keeps its slot and its key until the handler returns, and a success still counts.
+   * The job keeps its slot and its key until the handler returns, and a success still counts; after a stop, only within its timeout.
    */
   get signal(): AbortSignal {
     return this.#call.signal;

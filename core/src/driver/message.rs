@@ -68,6 +68,8 @@ pub(crate) enum Message {
     Batch(Ticket),
     /// Releases the queued deliveries. Answered with `Unsubscribed` once no delivery is in flight.
     Unsubscribe { queue: Arc<Queue>, grace: Duration, ticket: Option<Ticket> },
+    /// Ends the grace period of an earlier `Unsubscribe`.
+    CutGrace(SubId),
     /// Answered with `Subscribed` once new messages are certain to be received, or with `Rejected`. Messages go to the
     /// queue.
     Listen { listen: Listen, heard: Arc<ListenerQueue>, ticket: Ticket },

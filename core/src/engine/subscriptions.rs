@@ -50,7 +50,7 @@ impl Engine {
     }
 }
 
-#[cfg_attr(not(feature = "std"), allow(dead_code, reason = "only the driver slows a subscription"))]
+#[cfg_attr(not(feature = "std"), allow(dead_code, reason = "only the driver calls these"))]
 impl Engine {
     /// Slows or pauses a subscription that has [prefetch settings](Self::set_prefetch).
     pub(crate) fn throttle(&mut self, now: Now, sub: SubId, throttle: Throttle) {
@@ -62,6 +62,22 @@ impl Engine {
             } else {
                 let (consumers, mut cx) = engine.lend_consumers();
                 consumers.throttle(sub, throttle, &mut cx);
+            }
+        });
+    }
+
+    /// Ends the grace period of a subscription that is stopping.
+    pub(crate) fn cut_grace(&mut self, now: Now, sub: SubId) {
+        self.with(now, |engine, _| {
+            if engine.lists.has(sub) {
+                let (lists, mut cx) = engine.lend_lists();
+                lists.cut_grace(sub, &mut cx);
+            } else if engine.servers.has(sub) {
+                let (servers, mut cx) = engine.lend_servers();
+                servers.cut_grace(sub, &mut cx);
+            } else {
+                let (consumers, mut cx) = engine.lend_consumers();
+                consumers.cut_grace(sub, &mut cx);
             }
         });
     }

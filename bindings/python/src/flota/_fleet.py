@@ -148,7 +148,8 @@ class Fleet:
     def close(self, grace: Duration | None = None) -> CloseReport:
         """Stops the workers and listeners of this process, and finishes its sends.
 
-        Handlers and sends have the `grace` period, by default 10 s or the longest of a group. Raises `Ambiguous` if a
+        It waits for running handlers, up to their timeouts, and then gives sends 10 s or the longest grace of a group.
+        `grace` limits both; other workers then get the jobs that are still running. Raises `Ambiguous` if a
         failed primary may have lost messages that it had confirmed, and the error of a send that nobody awaits.
         """
         return self._report(self._close(grace).wait())

@@ -62,7 +62,8 @@ class _Handled(_Message[T]):
     def aborted(self) -> Aborted | None:
         """Set at the handler's timeout, when a tracked job is cancelled, and when the grace period of a stop ends.
 
-        In the first two cases, a job keeps its slot and its key until the handler ends, and a success still counts.
+        A job keeps its slot and its key until the handler ends, and a success still counts. After a stop, that holds
+        only within its timeout.
         """
         return self._call.aborted if self._call else None
 

@@ -7,6 +7,7 @@ mod batch;
 pub(crate) mod capacity;
 pub(super) mod cooperative;
 mod handlers;
+mod leaving;
 pub(crate) mod rate;
 pub(super) mod spawned;
 mod stop;
@@ -27,7 +28,6 @@ use super::group::{Group, Plan};
 use super::job::{Job, Origin};
 use super::verdict::{IntoVerdict, overdue};
 use super::{Client, Error, Feed};
-use crate::diagnostic::Diagnostic;
 use crate::driver::inbox::Receipt;
 use crate::driver::message::{Completion, Mailbox, Message, Source};
 use crate::id::DeliveryId;
@@ -113,8 +113,11 @@ impl Group {
     /// async runtime. By default, as many run at once as the machine has cores.
     ///
     /// A thread cannot be cancelled. After [`handler_timeout`](Self::handler_timeout), the handler therefore keeps its slot,
-    /// its message and its key, and its result still counts. If it has not returned after a second timeout plus 5 s, the
-    /// client's [health](Client::health) asks for a restart.
+    /// its message and its key, and its result still counts. If it neither returns nor reports
+    /// [progress](Job::progress) within a second timeout plus 5 s, the client's [health](Client::health) asks for a restart.
+    ///
+    /// A stopped runner does not wait for its threads beyond the [grace](Self::grace) period. They keep their messages for
+    /// up to `handler_timeout` from the stop, or until the client has closed.
     ///
     /// ```
     /// # use flota_core::driver::{Client, Error, Job};
@@ -272,8 +275,7 @@ enum Phase {
     New,
     Joining(Receipt<Message, Completion>),
     Running,
-    /// Unsubscribing. Holds the runner's eventual result.
-    Leaving(Receipt<Message, Completion>, Result<(), Error>),
+    Leaving(leaving::Leaving),
     Done,
 }
 
@@ -362,24 +364,6 @@ impl<W, F> Run<W, F> {
         }
     }
 
-    fn leave(&mut self, result: Result<(), Error>) {
-        self.release_waiting();
-        self.flush();
-        self.phase = match &mut self.feed {
-            Some(feed) => Phase::Leaving(feed.begin_stop(self.grace), result),
-            None => Phase::Done,
-        };
-    }
-
-    /// Warns about the handlers that are still running after the grace period.
-    fn report_interrupted(&mut self) {
-        let messages = self.handlers.deliveries().count();
-        if messages > 0 {
-            self.outbox.push(Message::Report(Diagnostic::handlers_interrupted(messages).into()));
-            self.flush();
-        }
-    }
-
     /// Resolves the runner. Any remaining handlers have used up their grace period and are dropped.
     fn finish(&mut self, result: Result<(), Error>) -> Poll<Result<(), Error>> {
         self.phase = Phase::Done;
@@ -422,18 +406,11 @@ impl<W, F> Run<W, F> {
                         return Poll::Pending;
                     }
                 }
-                Phase::Leaving(receipt, _) => {
-                    if let Poll::Ready(completion) = Pin::new(receipt).poll(cx) {
-                        let Phase::Leaving(_, result) = mem::replace(&mut self.phase, Phase::Done) else { continue };
-                        let confirmed = matches!(completion, Ok(Completion::Unsubscribed));
-                        // If the client is closing, it reports the interrupted handlers of all runners itself.
-                        if confirmed && result.is_ok() {
-                            self.report_interrupted();
-                        }
-                        return self.finish(if confirmed { result } else { Err(Error::Stopped) });
-                    }
-                    self.shutdown_turn(cx);
-                    return Poll::Pending;
+                Phase::Leaving(_) => {
+                    let Phase::Leaving(mut leaving) = mem::replace(&mut self.phase, Phase::Done) else { continue };
+                    let result = self.poll_leaving(&mut leaving, cx);
+                    self.phase = Phase::Leaving(leaving);
+                    return self.finish(ready!(result));
                 }
                 Phase::Done => panic!("`Run` polled after completion"),
             }
@@ -490,23 +467,6 @@ impl<W, F> Run<W, F> {
         }
         let prefetch = pacer.limit(self.prefetch, self.handlers.running() as u32);
         update_prefetch(&mut self.prefetch, prefetch, feed.queue(), &self.origin.inbox);
-    }
-
-    /// Polls woken handlers during shutdown, and starts no new ones.
-    fn shutdown_turn(&mut self, cx: &mut Context<'_>)
-    where
-        F: Future<Output: IntoVerdict>,
-    {
-        let mut budget = POLL_BUDGET;
-        self.poll_woken(cx, &mut budget);
-        // Handlers still time out during shutdown. The queue registers the waker only once it has nothing to report.
-        while self.poll_queue(cx, 0) == Poll::Ready(true) {
-            self.drop_overdue();
-        }
-        if budget == 0 {
-            cx.waker().wake_by_ref();
-        }
-        self.flush();
     }
 
     fn poll_queue(&mut self, cx: &mut Context<'_>, wanted: usize) -> Poll<bool> {

@@ -215,6 +215,7 @@ impl Front {
             Message::VerifySends { begin, ticket } => self.verify_sends(engine, now, begin, ticket),
             Message::SendReport(ticket) => self.report_sends(engine, ticket),
             Message::Unsubscribe { queue, grace, ticket } => self.unsubscribe(engine, now, &queue, grace, ticket),
+            Message::CutGrace(sub) => self.cut_grace(engine, now, sub),
             Message::Listen { listen, heard, ticket } => self.listen(engine, now, listen, heard, ticket),
             Message::Unlisten(heard) => self.unlisten(engine, now, &heard),
             Message::Taken { listener, messages } => engine.taken(now, listener, messages),

@@ -121,6 +121,12 @@ impl Servers {
         Ok(())
     }
 
+    pub(crate) fn cut_grace(&mut self, sub: SubId, cx: &mut Cx<'_>) {
+        if let Some(server) = self.subs.get_mut(sub).filter(|server| server.stop == Some(Stop::Draining)) {
+            server.agenda.plan_only(cx.now.mono, Task::Stop, cx);
+        }
+    }
+
     /// Whether the subscription belongs to this machine.
     pub(crate) fn has(&self, sub: SubId) -> bool {
         self.subs.contains(sub)

@@ -43,6 +43,12 @@ impl Consumers {
         Ok(())
     }
 
+    pub(crate) fn cut_grace(&mut self, sub: SubId, cx: &mut Cx<'_>) {
+        if let Some(consumer) = self.subs.get(sub).filter(|consumer| consumer.stop == Some(Stop::Draining)) {
+            cx.timers.arm(consumer.timers.stop, cx.now.mono);
+        }
+    }
+
     /// Stops all subscriptions and refuses new ones.
     pub(crate) fn stop(&mut self, grace: Duration, cx: &mut Cx<'_>) {
         for sub in self.subs.close() {

@@ -136,6 +136,12 @@ impl Lists {
         Ok(())
     }
 
+    pub(crate) fn cut_grace(&mut self, sub: SubId, cx: &mut Cx<'_>) {
+        if let Some(consumer) = self.subs.get_mut(sub).filter(|consumer| consumer.stop == Some(Stop::Draining)) {
+            consumer.agenda.plan_only(cx.now.mono, Task::Stop, cx);
+        }
+    }
+
     /// Whether the subscription belongs to this machine.
     pub(crate) fn has(&self, sub: SubId) -> bool {
         self.subs.contains(sub)

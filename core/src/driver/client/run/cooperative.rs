@@ -17,11 +17,12 @@ impl Group {
     /// Like [`run`](Self::run), for work that goes on if its future is dropped, such as a child process or a function in
     /// another language.
     ///
-    /// The handler's [`Stopping`] completes after [`handler_timeout`](Self::handler_timeout), or when the job
-    /// [is cancelled](Job::is_cancelled). The handler keeps its slot, its message and its key until it returns, and a late
-    /// success counts. If it has not returned after a second timeout plus 5 s, the client's
-    /// [health](crate::driver::Client::health) asks for a restart. It is dropped only with the runner, or at the end of the
-    /// [grace](Self::grace) period.
+    /// The handler's [`Stopping`] completes after [`handler_timeout`](Self::handler_timeout), when the job
+    /// [is cancelled](Job::is_cancelled), or at the end of the [grace](Self::grace) period. The handler keeps its slot, its
+    /// message and its key until it returns, and a late success counts. If it neither returns nor reports
+    /// [progress](Job::progress) within a second timeout plus 5 s, the client's [health](crate::driver::Client::health) asks
+    /// for a restart. It is dropped with the runner, when the client has closed, or when both the grace period and its
+    /// timeout are over.
     ///
     /// ```
     /// # use flota_core::driver::{Client, Error, Job, Stopping};
@@ -66,7 +67,9 @@ pub struct Cooperative<F> {
 
 impl<F> Cooperative<F> {
     fn interrupt(&self, verdict: Verdict) {
-        self.interruption.get_or_init(|| verdict);
+        if let Verdict::Retry { .. } = self.interruption.get_or_init(|| verdict) {
+            self.stopper.mark_timed_out();
+        }
         self.stopper.stop();
     }
 }
@@ -81,7 +84,7 @@ impl<F: Future<Output: IntoVerdict>> Future for Cooperative<F> {
             (Verdict::Retry { reason, after }, Some(Verdict::Retry { reason: timeout, .. })) => {
                 Verdict::Retry { reason: format!("{timeout}: {reason}").into(), after }
             }
-            // A handler that obeys a cancellation has not failed.
+            // A handler that obeys a cancellation or a stop has not failed.
             (Verdict::Retry { .. }, Some(release)) => release,
             (verdict, _) => verdict,
         })

@@ -12,10 +12,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use smallvec::SmallVec;
 
 use crate::driver::client::verdict::{IntoVerdict, panicked};
+use crate::driver::message::Mailbox;
 use crate::driver::ready::ReadySet;
 use crate::driver::telemetry::Handling;
 use crate::id::DeliveryId;
 use crate::op::Verdict;
+use crate::sync::Arc;
 
 /// The deliveries that one handler settles.
 pub(in crate::driver) type Ids = SmallVec<[DeliveryId; 1]>;
@@ -32,7 +34,11 @@ pub(super) struct Handlers<F> {
     to_poll: VecDeque<u32>,
     /// Set if dropping a future does not end its handler. The future then resolves once the handler has ended.
     cancel: Option<fn(&F, Verdict)>,
+    /// Set if a handler can settle its message without the runner.
+    detach: Option<Detach<F>>,
 }
+
+type Detach<F> = fn(&F, &Arc<Mailbox>, DeliveryId);
 
 struct Slot<F> {
     waker: Waker,
@@ -52,11 +58,38 @@ impl<F> Handlers<F> {
             woken: Vec::new(),
             to_poll: VecDeque::new(),
             cancel: None,
+            detach: None,
         }
     }
 
     pub(super) fn cancel_with(&mut self, cancel: fn(&F, Verdict)) {
         self.cancel = Some(cancel);
+    }
+
+    pub(super) fn detach_with(&mut self, detach: Detach<F>) {
+        self.detach = Some(detach);
+    }
+
+    /// Whether a handler that is within its timeout would go on if it were dropped.
+    pub(super) fn may_go_on(&self) -> bool {
+        self.cancel.is_some() && self.deliveries().any(|(_, is_overdue)| !is_overdue)
+    }
+
+    /// The message of a handler that obeys uses no attempt.
+    pub(super) fn ask_all_to_stop(&self) {
+        let Some(cancel) = self.cancel else { return };
+        self.each().for_each(|(handler, _)| cancel(handler, Verdict::Release { started: false }));
+    }
+
+    /// Lets the handlers send their own verdicts. Returns `false` if they cannot.
+    pub(super) fn detach_all(&self, inbox: &Arc<Mailbox>) -> bool {
+        let Some(detach) = self.detach else { return false };
+        self.each().for_each(|(handler, delivery)| detach(handler, inbox, delivery));
+        true
+    }
+
+    fn each(&self) -> impl Iterator<Item = (&F, DeliveryId)> {
+        self.slots.iter().filter_map(|slot| slot.handler.as_ref().get_ref().as_ref().zip(slot.ids.first().copied()))
     }
 
     /// Returns the number of running handlers.

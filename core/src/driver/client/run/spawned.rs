@@ -17,6 +17,8 @@ use crate::driver::client::group::Plan;
 use crate::driver::client::job::Job;
 use crate::driver::client::verdict::{IntoVerdict, panicked};
 use crate::driver::inbox::{refresh, wake};
+use crate::driver::message::{Mailbox, Message};
+use crate::id::DeliveryId;
 use crate::op::Verdict;
 use crate::sync::{Arc, Mutex};
 
@@ -45,6 +47,7 @@ where
     });
     let mut run = Run::new(plan, dispatch);
     run.handlers.cancel_with(Spawned::cancel);
+    run.handlers.detach_with(Spawned::detach);
     run
 }
 
@@ -80,6 +83,19 @@ struct Shared {
     has_started: bool,
     runner: Option<Waker>,
     task: Option<Waker>,
+    /// Where the verdict goes once the runner has ended.
+    detached: Option<(Arc<Mailbox>, DeliveryId)>,
+}
+
+/// Sends the verdict of a handler that has ended after its runner.
+fn settle_detached(shared: &Mutex<Shared>) {
+    let mut shared = shared.lock();
+    let has_ended = shared.verdict.is_some();
+    let Some((inbox, delivery)) = shared.detached.take_if(|_| has_ended) else { return };
+    let verdicts = shared.verdict.take().map(|verdict| (delivery, verdict)).into_iter().collect();
+    drop(shared);
+    // If the driver has stopped, other consumers get the message.
+    let _ = inbox.push(Message::SettleAll(verdicts));
 }
 
 /// Returns the task to spawn, and the future with which the runner awaits its verdict.
@@ -139,10 +155,16 @@ impl<P: FnOnce(&str)> Drop for TaskGuard<P> {
         drop(shared);
         drop(task);
         wake(runner);
+        settle_detached(&self.shared);
     }
 }
 
 impl Spawned {
+    fn detach(&self, inbox: &Arc<Mailbox>, delivery: DeliveryId) {
+        self.0.lock().detached = Some((Arc::clone(inbox), delivery));
+        settle_detached(&self.0);
+    }
+
     /// Asks the handler to stop. One whose task has not started yet is released at once.
     fn cancel(&self, verdict: Verdict) {
         let mut shared = self.0.lock();

@@ -16,6 +16,7 @@ pub struct Stopper(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     stopped: bool,
+    has_timed_out: bool,
     run: Option<Waker>,
 }
 
@@ -31,6 +32,10 @@ impl Stopper {
         let run = state.run.take();
         drop(state);
         wake(run);
+    }
+
+    pub(super) fn mark_timed_out(&self) {
+        self.0.lock().has_timed_out = true;
     }
 
     /// Returns whether `stop` was called. If not, `stop` will wake the task.
@@ -53,6 +58,13 @@ impl Stopper {
 pub struct Stopping(Stopper);
 
 impl Stopping {
+    /// Whether a handler's timeout is the cause. Only for the Node and Python packages.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_timed_out(&self) -> bool {
+        self.0.0.lock().has_timed_out
+    }
+
     pub(in crate::driver) fn pair() -> (Stopper, Self) {
         let stopper = Stopper::new();
         (stopper.clone(), Self(stopper))

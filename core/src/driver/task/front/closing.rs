@@ -111,6 +111,12 @@ impl Front {
             && (engine.requests_in_flight() == 0 || until <= now.mono)
         {
             self.note_interrupted(engine.messages_in_flight() + engine.requests_in_flight() + self.lingering.settled());
+            if until <= now.mono {
+                // A runner that was stopped earlier may have a longer grace period.
+                for sub in self.subscribers.iter_mut().map(|(sub, _)| sub).collect::<Vec<_>>() {
+                    self.cut_grace(engine, now, sub);
+                }
+            }
             self.listeners.iter_mut().for_each(|(_, state)| state.queue.end());
             stage = Stage::Batches { until, next: now.mono };
         }

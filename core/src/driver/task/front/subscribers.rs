@@ -149,6 +149,15 @@ impl Front {
         }
     }
 
+    pub(super) fn cut_grace(&mut self, engine: &mut Engine, now: Now, sub: SubId) {
+        let Some(grace_end) = self.subscribers.get_mut(sub).and_then(|of| of.grace_end.as_mut()) else { return };
+        if now.mono < *grace_end {
+            *grace_end = now.mono;
+            self.ending.iter_mut().filter(|(_, of)| *of == sub).for_each(|(grace_end, _)| *grace_end = now.mono);
+            engine.cut_grace(now, sub);
+        }
+    }
+
     /// Stops passing deliveries to the application. The first call sets the end of the grace period.
     pub(super) fn leave(&mut self, engine: &mut Engine, now: Now, sub: SubId, grace_end: Mono) {
         self.forget_trouble(engine, now, sub);

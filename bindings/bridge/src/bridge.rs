@@ -18,7 +18,7 @@ use crate::handlers::Outcome;
 use crate::options::connection::Connection;
 use crate::sends::Outgoing;
 use crate::shared::Shared;
-use crate::{Dialect, Failure, Token, closing, lock};
+use crate::{Dialect, Failure, Token, blocking, closing, lock};
 
 /// This many staged commands go to the thread without a flush, so that the brokers work while the host stages more.
 const BURST: usize = 32;
@@ -207,6 +207,7 @@ async fn serve(shared: Arc<Shared>, mut commands: UnboundedReceiver<Vec<Command>
     tokio::spawn(async move { announcer.events.announce(wake).await });
     tokio::spawn(async move { logger.log.forward(&logger.events, logger.dialect).await });
     tokio::spawn(watch_handlers(Arc::clone(&shared)));
+    tokio::spawn(blocking::watch(Arc::clone(&shared)));
     while let Some(commands) = commands.recv().await {
         for command in commands {
             match command {

@@ -22,7 +22,7 @@ use crate::{Bridge, Dialect, Failure, Token, lock};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 const WATCH_PERIOD: Duration = Duration::from_secs(2);
-const WARNING_PAUSE: Duration = Duration::from_secs(60);
+pub(crate) const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 impl Bridge {
     /// Waits for a broker. Fails with the cause for each one after the option `timeout`.

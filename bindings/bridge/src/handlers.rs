@@ -10,7 +10,9 @@ use flota_tokio::{Job, Stopping, Verdict};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
+use crate::blocking::Oldest;
 use crate::events::Kind;
+use crate::runners::Runners;
 use crate::shared::Shared;
 use crate::{Bridge, Token, lock};
 
@@ -54,10 +56,15 @@ const STOPPED: &str = "the worker has stopped, and the grace period is over";
 
 impl Bridge {
     /// Claims the work of a [`Kind::Handle`] event, directly before the handler is called. If this returns `true`, the host must
-    /// [settle](Self::settle) it. Otherwise it has timed out or its runner is stopping, and another worker gets it.
+    /// [settle](Self::settle) it. Otherwise it has waited too long or its runner is stopping, and another worker gets it.
     pub fn begin(&self, handler: Token) -> bool {
-        let mut calls = lock(&self.shared.handlers.0);
-        let Some(call) = calls.get_mut(&handler).filter(|call| call.outcome.is_some()) else { return false };
+        let mut calls = lock(&self.shared.handlers.calls);
+        let Some(call) = calls.get_mut(&handler).filter(|call| call.outcome.is_some()) else {
+            if let Some(runner) = lock(&self.shared.handlers.withdrawn).remove(&handler) {
+                self.shared.runners.set_suspended(runner, false);
+            }
+            return false;
+        };
         call.has_begun = self.shared.runners.takes_work(call.runner);
         if !call.has_begun {
             call.release();
@@ -67,14 +74,18 @@ impl Bridge {
 
     /// Sets the progress of a running job. It takes effect without a flush, so also from a handler that never yields.
     pub fn progress(&self, handler: Token, percent: u8) {
-        if let Some(job) = lock(&self.shared.handlers.0).get(&handler).and_then(|call| call.job.as_ref()) {
+        if let Some(job) = lock(&self.shared.handlers.calls).get(&handler).and_then(|call| call.job.as_ref()) {
             job.progress(percent);
         }
     }
 }
 
 #[derive(Default)]
-pub(crate) struct Handlers(Mutex<HashMap<Token, Call>>);
+pub(crate) struct Handlers {
+    calls: Mutex<HashMap<Token, Call>>,
+    /// The runner of each call that was taken back from a blocked host, until the host tries to begin it.
+    withdrawn: Mutex<HashMap<Token, Token>>,
+}
 
 struct Call {
     runner: Token,
@@ -87,6 +98,10 @@ struct Call {
 }
 
 impl Call {
+    fn is_waiting(&self) -> bool {
+        !self.has_begun && self.outcome.is_some()
+    }
+
     fn settle(&mut self, outcome: Outcome) {
         let outcome = match outcome {
             // A host reports an interrupted handler in this way. Unlike a snooze, a release keeps the order of its key.
@@ -104,18 +119,44 @@ impl Call {
 
 impl Handlers {
     pub(crate) fn settle(&self, handler: Token, outcome: Outcome) {
-        if let Some(call) = lock(&self.0).get_mut(&handler) {
+        if let Some(call) = lock(&self.calls).get_mut(&handler) {
             call.settle(outcome);
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        lock(&self.0).is_empty()
+        lock(&self.calls).is_empty()
+    }
+
+    /// The oldest call of each runner that has not begun.
+    pub(crate) fn oldest_waiting(&self) -> HashMap<Token, Oldest> {
+        let mut all: HashMap<Token, Oldest> = HashMap::new();
+        for (token, call) in lock(&self.calls).iter().filter(|(_, call)| call.is_waiting()) {
+            let has_partitions = call.job.as_ref().is_some_and(|job| job.fence().is_some());
+            let this = Oldest { call: token.0, has_partitions };
+            all.entry(call.runner).and_modify(|oldest| *oldest = this.min(*oldest)).or_insert(this);
+        }
+        all
+    }
+
+    /// Suspends a runner, and releases the messages of its calls that have not begun. Returns their number.
+    pub(crate) fn withdraw(&self, runner: Token, runners: &Runners) -> usize {
+        let mut count = 0;
+        // The lock keeps the host from resuming the runner before it is suspended.
+        for (token, call) in lock(&self.calls).iter_mut().filter(|(_, call)| call.runner == runner && call.is_waiting())
+        {
+            if runners.set_suspended(runner, true) {
+                lock(&self.withdrawn).insert(*token, runner);
+                call.release();
+                count += 1;
+            }
+        }
+        count
     }
 
     /// Ends all calls, because the host will report no more outcomes.
     pub(crate) fn abandon(&self) {
-        lock(&self.0).values_mut().for_each(Call::release);
+        lock(&self.calls).values_mut().for_each(Call::release);
     }
 }
 
@@ -136,7 +177,7 @@ impl<'a> Offer<'a> {
         body: &[u8],
     ) -> Self {
         let (token, (sender, outcome)) = (shared.token(), oneshot::channel());
-        lock(&shared.handlers.0)
+        lock(&shared.handlers.calls)
             .insert(token, Call { runner, job, has_begun: false, is_in_overtime: false, outcome: Some(sender) });
         shared.events.push(Kind::Handle, token, (runner.0, details), body);
         Self { shared, token, outcome, is_done: false }
@@ -162,7 +203,7 @@ impl<'a> Offer<'a> {
     }
 
     fn interrupt(&self, has_timed_out: bool) {
-        let mut calls = lock(&self.shared.handlers.0);
+        let mut calls = lock(&self.shared.handlers.calls);
         let Some(call) = calls.get_mut(&self.token) else { return };
         match (call.has_begun, call.job.as_ref().is_some_and(|job| job.is_cancelled())) {
             (false, false) if has_timed_out => call.settle(Outcome::Blocked),
@@ -184,7 +225,7 @@ impl<'a> Offer<'a> {
 
 impl Drop for Offer<'_> {
     fn drop(&mut self) {
-        let Some(call) = lock(&self.shared.handlers.0).remove(&self.token) else { return };
+        let Some(call) = lock(&self.shared.handlers.calls).remove(&self.token) else { return };
         let is_running = call.has_begun && call.outcome.is_some();
         if is_running && self.shared.runners.is_running_scheduler(call.runner) {
             return self.signal("handler_timeout", "the handler has timed out");

@@ -6,6 +6,7 @@
 //!
 //! Options are JSON objects, spelt in the host's [`Dialect`]. Bodies are bytes, which the host encodes and decodes.
 
+mod blocking;
 mod bridge;
 mod calls;
 mod closing;

@@ -212,6 +212,14 @@ impl Runners {
         })
     }
 
+    /// Returns `false` for a scheduler, which cannot pass on the tick that it has claimed.
+    pub(crate) fn set_suspended(&self, runner: Token, is_suspended: bool) -> bool {
+        let all = self.0.borrow();
+        let Some(runner) = all.get(&runner).filter(|runner| runner.role != Role::Scheduler) else { return false };
+        runner.stopper.set_suspended(is_suspended);
+        true
+    }
+
     pub(crate) fn on_overtime(&self, runner: Token) {
         self.advance(runner, State::Overtime);
     }

@@ -56,6 +56,8 @@ pub(crate) enum Message {
     Subscribe { sub: Box<(Source, Option<Controlled>)>, prefetch: Prefetch, queue: Arc<Queue>, ticket: Ticket },
     /// Changes a subscription's prefetch settings.
     Prefetch { sub: SubId, prefetch: Prefetch },
+    /// Whether the application is unable to start handlers for now, so that other workers should get the messages.
+    Suspend(SubId, bool),
     /// Concerns the job controls.
     Control(Box<controls::Request>),
     /// Answered with `Unconfirmed`.

@@ -269,6 +269,8 @@ pub struct Run<W, F> {
     grace: Duration,
     origin: Arc<Origin>,
     stopper: Stopper,
+    /// As the driver has been told.
+    is_suspended: bool,
 }
 
 enum Phase {
@@ -309,6 +311,7 @@ impl<W, F> Run<W, F> {
             grace: plan.grace,
             origin: plan.origin,
             stopper: Stopper::new(),
+            is_suspended: false,
         }
     }
 
@@ -423,6 +426,11 @@ impl<W, F> Run<W, F> {
         W: Dispatch<F>,
         F: Future<Output: IntoVerdict>,
     {
+        if self.stopper.is_suspended() != self.is_suspended {
+            self.is_suspended = !self.is_suspended;
+            let sub = self.feed.as_ref().and_then(|feed| feed.queue().sub());
+            self.outbox.extend(sub.map(|sub| Message::Suspend(sub, self.is_suspended)));
+        }
         let mut budget = POLL_BUDGET;
         self.poll_woken(cx, &mut budget);
         // Reserve some budget, so that constantly woken handlers cannot keep new ones from starting.
@@ -430,7 +438,7 @@ impl<W, F> Run<W, F> {
         budget = budget.max(POLL_BUDGET / 8);
         let mut queue = Queue::Open;
         loop {
-            let free = self.concurrency.saturating_sub(self.handlers.running());
+            let free = if self.is_suspended { 0 } else { self.concurrency.saturating_sub(self.handlers.running()) };
             let mut wanted = self.dispatch.wanted(free, self.waiting.len());
             if let (Some(pacer), Some(_)) = (&mut self.pacer, &self.origin.controls) {
                 // A message that has passed its gate must not wait again.

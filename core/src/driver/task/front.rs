@@ -208,6 +208,7 @@ impl Front {
                 // Stale means that the subscription has ended.
                 None => _ = engine.set_prefetch(now, sub, prefetch),
             },
+            Message::Suspend(sub, is_suspended) => self.suspend(engine, now, sub, is_suspended),
             Message::Control(request) => self.on_control(engine, now, *request),
             Message::Unconfirmed(ticket) => {
                 self.completions.push(ticket, Completion::Unconfirmed(engine.unconfirmed()))

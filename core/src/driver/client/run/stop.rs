@@ -16,6 +16,7 @@ pub struct Stopper(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     stopped: bool,
+    is_suspended: bool,
     has_timed_out: bool,
     run: Option<Waker>,
 }
@@ -32,6 +33,20 @@ impl Stopper {
         let run = state.run.take();
         drop(state);
         wake(run);
+    }
+
+    /// A suspended runner leaves its messages and partitions to other workers. Only for the Node and Python packages.
+    #[doc(hidden)]
+    pub fn set_suspended(&self, is_suspended: bool) {
+        let mut state = self.0.lock();
+        state.is_suspended = is_suspended;
+        let run = state.run.take();
+        drop(state);
+        wake(run);
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        self.0.lock().is_suspended
     }
 
     pub(super) fn mark_timed_out(&self) {

@@ -50,6 +50,7 @@ struct Trouble {
     applied: Throttle,
     /// The last verdict was a pause. Any other shows that the handler runs, but only a success that it works.
     is_unable: bool,
+    is_suspended: bool,
     report: Option<Report>,
     /// The handles that wait for the end of the pause.
     waiting: Vec<Ticket>,
@@ -76,6 +77,7 @@ impl Troubles {
             mark_key: source.success_key(),
             applied: Throttle::NONE,
             is_unable: false,
+            is_suspended: false,
             report: None,
             waiting: Vec::new(),
         };
@@ -151,6 +153,9 @@ impl Trouble {
 
     fn throttle(&self) -> Throttle {
         let throttle = self.brake.throttle();
+        if self.is_suspended {
+            return Throttle { most: 0, gives_up_partitions: true, ..throttle };
+        }
         if self.is_unable { Throttle { most: throttle.most.min(1), ..throttle } } else { throttle }
     }
 }
@@ -242,6 +247,13 @@ impl Front {
             trouble.waiting.drain(..).for_each(|ticket| self.completions.push(ticket, Completion::Resumed));
         } else if kind != Kind::OrderedTopic || throttle.gives_up_partitions {
             self.release_untaken(engine, now, sub);
+        }
+    }
+
+    pub(super) fn suspend(&mut self, engine: &mut Engine, now: Now, sub: SubId, is_suspended: bool) {
+        if let Some(trouble) = self.troubles.all.get_mut(&sub) {
+            trouble.is_suspended = is_suspended;
+            self.advance_trouble(engine, now, sub);
         }
     }
 

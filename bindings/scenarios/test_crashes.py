@@ -33,5 +33,7 @@ class Crashes(Scenario):
         survivor.send(self.bodies(1))
         self.ledger.wait("end")
         survivor.close()
+        [warning] = self.ledger.events("diagnostic", code="dead_lettered")
+        self.assertRegex(warning["message"], f"{self.ledger.events('sent')[0]['id']}.*{TOPIC}.*3 attempts: deliveries")
         self.assertEqual([letter["id"] for letter in self.dead_letters()], [self.ledger.events("sent")[0]["id"]])
         self.assertEqual(self.broker.pending(), 0)

@@ -45,20 +45,32 @@ class Timeouts(Scenario):
 
 class Blocking(Scenario):
     def test_a_job_that_times_out_unstarted_goes_to_another_worker_without_using_an_attempt(self):
-        blocked = self.actor("blocked").consume(handler_timeout="1s", claim_after=NEVER)
+        self.check_passed_on(handler_timeout="500ms")
+
+    def test_an_unstarted_job_does_not_wait_for_its_timeout(self):
+        self.check_passed_on(handler_timeout=NEVER)
+
+    def test_a_blocked_process_gives_up_its_partitions(self):
+        self.check_passed_on(handler_timeout=NEVER, partitioned=True)
+
+    def check_passed_on(self, handler_timeout, partitioned=False):
+        options = {"partitioned": True} if partitioned else {"claim_after": NEVER}
+        blocked = self.actor("blocked").consume(handler_timeout=handler_timeout, **options)
         wait_for(self.broker.groups, "no group")
         blocked.do("block", until=self.gate)
         self.ledger.wait("blocked")
         other = self.actor("other").send(self.bodies(1))
         wait_for(lambda: any(group["last-delivered-id"] != "0-0" for group in self.broker.groups()), "no fetch")
-        other.consume(claim_after=NEVER, claim_period="250ms")
+        other.consume(claim_period="250ms", **options)
         self.ledger.wait("end")
         self.open_gate()
         self.ledger.wait("diagnostic", actor="blocked", code="worker_paused")
-        blocked.health()  # A stale job would start before the close.
-        blocked.close()
         other.close()
-        self.assertEqual([(job["actor"], job["attempt"]) for job in self.ledger.events("start")], [("other", 1)])
+        blocked.send(self.bodies(1))
+        self.ledger.wait("end", 2)
+        blocked.close()
+        starts = [(job["actor"], job["attempt"]) for job in self.ledger.events("start")]
+        self.assertEqual(starts, [("other", 1), ("blocked", 1)])
         self.assert_settled()
 
     def test_blocking_for_longer_than_claim_after_causes_no_second_delivery(self):

@@ -74,12 +74,37 @@ test('a running job shows its progress, and a cancellation aborts its signal', a
   assert.deepEqual(fleet.logged.filter(({ code }) => code === 'handler_failed'), []);
 });
 
+test('a handler that goes on after a stop keeps its job, and close waits for it', async (t) => {
+  const fleet = start(t);
+  const group = fleet.topic('t').group('g', { grace: 10, handlerTimeout: '1h', claimPeriod: 50, track: '1h' });
+  const ends = [];
+  const handler = () => new Promise((resolve) => ends.push(resolve));
+  const runner = group.run(handler);
+  const { id } = await fleet.topic('t').send(1);
+  await eventually(() => ends.length === 1);
+  await runner.stop();
+  group.run(handler);
+  await setTimeout(500);
+  ends[0]('late');
+  assert.deepEqual([(await group.wait(id)).result, ends.length], ['late', 1]);
+
+  await fleet.topic('t').send(2);
+  await eventually(() => ends.length === 2);
+  const closed = fleet.close();
+  await setTimeout(1000);
+  ends[1]();
+  assert.deepEqual(await closed, { failed: 0 });
+});
+
 test('the end of the grace period aborts the signal, and uses no attempt', async (t) => {
   const fleet = start(t);
   const group = fleet.topic('t').group('g', { grace: 10, handlerTimeout: '1h' });
   const jobs = [];
   const hang = (job) => new Promise(() => jobs.push(job));
-  const runner = group.run(hang);
+  const runner = group.run((job) => new Promise((_, reject) => {
+    jobs.push(job);
+    job.signal.addEventListener('abort', reject);
+  }));
   await fleet.topic('t').send(1);
   await eventually(() => jobs.length === 1);
   await runner.stop();

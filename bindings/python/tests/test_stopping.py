@@ -161,6 +161,27 @@ def test_a_handler_that_hangs_in_to_thread_does_not_block_the_exit(fleet, start,
     assert state_after_another_worker(fleet, id) == ("done", 1)
 
 
+@pytest.mark.parametrize(("afterwards", "result"), [("pass", None), ("may_end.set(); time.sleep(3600)", "late")])
+def test_a_thread_keeps_its_job_after_the_grace_period_unless_its_process_exits(fleet, start, afterwards, result):
+    source = f"""
+        import threading
+        @topic.group("g", **{OPTIONS | {"grace": 0.05}}).handler
+        def handle(job):
+            worker.stop()
+            may_end.wait()
+            return "late"
+        worker, may_end = flota.Worker(handle), threading.Event()
+        worker.run()
+        print("stopped")
+        {afterwards}
+    """
+    id = fleet.topic("t").send(1).id
+    with start(source) as program:
+        program.expect("stopped")
+        assert state_after_another_worker(fleet, id) == ("done", 1)
+    assert fleet.topic("t").group("g").status(id).result == result
+
+
 @pytest.mark.parametrize("run", [flota.Worker.run, lambda worker: asyncio.run(worker.arun())], ids=["run", "arun"])
 def test_a_stop_that_overtakes_a_run_ends_only_that_run(fleet, run):
     jobs = []

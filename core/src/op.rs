@@ -382,6 +382,12 @@ impl Sub {
         alloc::format!("topic {:?}, group {:?}", self.topic.name(), self.group)
     }
 
+    /// The attempts that a broken worker leaves to others. One would not be enough: the worker forgets that it is broken
+    /// when it restarts, and another job can crash the next worker.
+    pub(crate) fn last_retries(&self) -> core::ops::RangeInclusive<u32> {
+        self.max_deliveries.saturating_sub(2).max(2)..=self.max_deliveries
+    }
+
     /// Whether a failure of this attempt makes its message a dead letter.
     pub(crate) fn is_last_attempt(&self, attempt: u32) -> bool {
         attempt >= self.max_deliveries

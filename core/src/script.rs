@@ -251,7 +251,7 @@ impl Script {
             Self::CallRecover => "b6fa0f9ca844287ae2c38983ead849e73c1abeb9",
             Self::CallTake => "3dd098331d2a09c7f68f972d6e85f32aad01d75f",
             Self::Cancel => "477a52a22cd9eb6276a2685a42861e574074eb8a",
-            Self::Claim => "bc13a1e676f2f4d3518f775f259137d54d5397a5",
+            Self::Claim => "d258983835fc67f070708c524c7936a218391f40",
             Self::Dead => "0a16627dea851e822332eec4bcc83255c0da7836",
             Self::Due => "fbeacfaeb38492a3c233b329b74928fcfa53fd7b",
             Self::Ensure => "8d113ec776a767d281b3a8d2304610b9eb81e48d",

@@ -88,6 +88,8 @@ impl Health {
     /// - `flota consume`, if it leaves a message waiting for `--handler-timeout` plus 3 s, as when its output is not
     ///   read.
     ///
+    /// Each of these times starts again when a handler reports [progress](crate::driver::Job::progress).
+    ///
     /// `handlers_stuck` ends with a success, or after the handler timeout plus 5 s without another timeout.
     /// `worker_paused` and `handlers_failing` end with a success, or after 90 s without a message. For `not_consuming`,
     /// a key of the wrong type is checked again once a minute.

@@ -103,9 +103,9 @@ impl Engine {
         self.consumers.job(delivery)
     }
 
-    /// Always `false` for a list message or a request.
-    pub(crate) fn is_last_attempt(&self, delivery: &crate::output::Delivery) -> bool {
-        self.consumers.is_last_attempt(delivery)
+    /// The settings of a topic subscription.
+    pub(crate) fn spec(&self, sub: SubId) -> Option<&crate::op::Sub> {
+        self.consumers.spec(sub)
     }
 
     /// Whether a message's previous attempt has ended without a verdict, as in a crash.

@@ -7,10 +7,10 @@ pub(crate) struct Throttle {
     pub(crate) most: u32,
     /// Exclusive partitions go to the other members.
     pub(crate) gives_up_partitions: bool,
-    /// A message that has used all attempts but one is left for other consumers to claim.
-    pub(crate) leaves_last_attempts: bool,
+    /// The [last retries](crate::op::Sub::last_retries) of a message are left for other consumers to claim.
+    pub(crate) leaves_last_retries: bool,
 }
 
 impl Throttle {
-    pub(crate) const NONE: Self = Self { most: u32::MAX, gives_up_partitions: false, leaves_last_attempts: false };
+    pub(crate) const NONE: Self = Self { most: u32::MAX, gives_up_partitions: false, leaves_last_retries: false };
 }

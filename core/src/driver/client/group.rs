@@ -73,7 +73,7 @@ use crate::sync::Arc;
 ///
 /// - A broken consumer pauses after each failure, and then tries one message. The pauses double from 100 ms to 30 s, or to
 ///   2 s for a server. A pause ends early when no other consumer has succeeded for about a second.
-/// - For up to a minute after another's success, it releases each message that has used all attempts but one.
+/// - For up to a minute after another's success, it releases each message that is on one of its last three retries.
 /// - In an [exclusive](Self::partitioned) group, it pauses only for such a message, from 5 to 30 s, and gives up its partitions.
 /// - If the group often has streaks of failures between successes, the streak that starts a pause grows to match.
 /// - A consumer that mostly succeeds says so with one `SET`, at most every 400 ms.
@@ -248,8 +248,9 @@ impl Group {
     /// of an exclusive partition one extra time.
     ///
     /// A delivery counts as soon as the broker makes it, even if the consumer dies before its handler starts. A message
-    /// that was delivered twice without being settled may be what crashes its consumer. A subscription runs only one
-    /// such message at a time, so that one poison message does not take others to the dead letters.
+    /// that was delivered twice without being settled may be what crashes its consumer. A client runs only one
+    /// such message at a time, so that one poison message does not take others to the dead letters. From 3 deliveries on,
+    /// it also starts no other job during the last attempt after a crash, for up to the handler's timeout.
     pub fn max_deliveries(mut self, deliveries: u32) -> Self {
         self.max_deliveries = Some(deliveries);
         self

@@ -347,7 +347,9 @@ impl Consumer {
             args.extend(self.ids_to_skip(at, &job, deliveries).into_iter().map(Arg::Id));
         }
         args.push("details".into());
-        args.extend(self.leaves_last_attempts.then(|| "not-last".into()));
+        if self.leaves_last_retries {
+            args.extend(self.spec.last_retries().map(|attempt| Arg::Text(alloc::format!("attempt {attempt}").into())));
+        }
         args.extend(self.tracking_arg(cx.now.mono));
         if let Some(reader) = self.readers.get_mut(at) {
             reader.claims.running = Some(job);

@@ -8,7 +8,7 @@ use super::{Consumers, JobName};
 use crate::command::{By, Command};
 use crate::effect::Cx;
 use crate::id::{DeliveryId, SubId};
-use crate::op::Call;
+use crate::op::{Call, Sub};
 use crate::output::Delivery;
 use crate::session::Counted;
 use crate::time::Mono;
@@ -27,8 +27,8 @@ impl Consumers {
         self.subs.deliveries().get(delivery).is_some_and(|held| held.had_waited)
     }
 
-    pub(crate) fn is_last_attempt(&self, delivery: &Delivery) -> bool {
-        self.subs.get(delivery.sub).is_some_and(|consumer| consumer.spec.is_last_attempt(delivery.attempt))
+    pub(crate) fn spec(&self, sub: SubId) -> Option<&Sub> {
+        self.subs.get(sub).map(|consumer| &consumer.spec)
     }
 
     pub(crate) fn job(&self, delivery: DeliveryId) -> Option<(&JobName, u32)> {

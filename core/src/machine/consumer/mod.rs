@@ -105,8 +105,8 @@ struct Consumer {
     readers: Readers,
     credit: Credit,
     prefetch: Prefetcher,
-    /// Claims skip the entries that have one attempt left; see [`Throttle`](crate::session::Throttle).
-    leaves_last_attempts: bool,
+    /// Claims skip the entries that have few attempts left; see [`Throttle`](crate::session::Throttle).
+    leaves_last_retries: bool,
     shortage: shortage::Shortage,
     /// The number of [suspects](claim::SUSPECT_FROM) in flight.
     suspects: u32,
@@ -570,7 +570,7 @@ impl Consumer {
             readers: Readers::default(),
             credit: Credit::default(),
             prefetch: Prefetcher::default(),
-            leaves_last_attempts: false,
+            leaves_last_retries: false,
             shortage: shortage::Shortage::default(),
             suspects: 0,
             holder: suspects::Holder::Nobody,

@@ -23,9 +23,9 @@ impl Consumers {
 impl Consumer {
     fn throttle(&mut self, throttle: Throttle, cx: &mut Cx<'_>) {
         let resumes = self.prefetch.throttle(throttle);
-        let has_left_some = self.leaves_last_attempts && !throttle.leaves_last_attempts;
+        let has_left_some = self.leaves_last_retries && !throttle.leaves_last_retries;
         // The owner of a partition must claim all its entries.
-        self.leaves_last_attempts = throttle.leaves_last_attempts && !self.is_exclusive();
+        self.leaves_last_retries = throttle.leaves_last_retries && !self.is_exclusive();
         if throttle.gives_up_partitions {
             self.leave_sharing(cx.now.mono);
         } else if resumes {

@@ -1,7 +1,7 @@
 //! Slows a subscription whose worker is broken, so that healthy workers get its messages.
 //!
 //! A worker is *broken* if it has a streak of failures, and another worker has succeeded meanwhile. It pauses after each
-//! failure for as long as others keep succeeding, and it leaves last attempts to them. One success ends this.
+//! failure for as long as others keep succeeding, and it leaves the last retries to them. One success ends this.
 
 #[cfg(test)]
 mod tests;
@@ -68,7 +68,7 @@ impl Brake {
             State::Trying(_) => 1,
         };
         let gives_up_partitions = most == 0 && self.pause > KEEPS_PARTITIONS;
-        Throttle { most, gives_up_partitions, leaves_last_attempts: self.evidence.is_some() }
+        Throttle { most, gives_up_partitions, leaves_last_retries: self.evidence.is_some() }
     }
 
     pub(super) fn is_failing(&self) -> bool {

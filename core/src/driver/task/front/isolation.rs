@@ -72,7 +72,7 @@ impl Front {
             return None;
         }
         let is_at_risk = delivery.attempt >= FROM_ATTEMPT
-            && engine.is_last_attempt(&delivery)
+            && engine.spec(delivery.sub).is_some_and(|spec| spec.is_last_attempt(delivery.attempt))
             && engine.was_interrupted(delivery.delivery)
             && !engine.is_mutant(Mutant::SuspectsOverlap)
             && !engine.is_mutant(Mutant::LastAttemptShared);

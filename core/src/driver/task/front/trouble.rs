@@ -187,11 +187,12 @@ impl Front {
         if is_snoozed { Decision::Snooze(Duration::ZERO) } else { decision }
     }
 
-    /// Whether this worker is broken, and must release a retry because it is the message's last attempt.
+    /// Whether this worker is broken, and must release a message because it has few attempts left.
     #[cold]
     pub(super) fn leaves_to_others(&mut self, engine: &mut Engine, now: Now, delivery: &Delivery) -> bool {
         let Some(trouble) = self.troubles.all.get_mut(&delivery.sub) else { return false };
-        if !trouble.applied.leaves_last_attempts || !engine.is_last_attempt(delivery) {
+        let is_late = engine.spec(delivery.sub).is_some_and(|spec| spec.last_retries().contains(&delivery.attempt));
+        if !trouble.applied.leaves_last_retries || !is_late {
             return false;
         }
         if trouble.is_exclusive && !trouble.applied.gives_up_partitions {

@@ -40,14 +40,14 @@ fn the_pauses_double_while_another_worker_succeeds_and_end_with_a_success() {
 }
 
 #[test]
-fn beside_a_busy_worker_only_last_attempts_wait() {
+fn beside_a_busy_worker_only_the_last_retries_wait() {
     let mut brake = Brake { pause: LONGEST, ..failing() };
     brake.on_peer_success(Some(at(11_000)), at(11_000));
     brake.on_failure(true, at(11_000));
     assert_eq!((brake.throttle().most, brake.deadline()), (0, at(12_200)));
     brake.on_time(at(12_200));
     brake.on_failure(true, at(12_200));
-    assert_eq!(brake.throttle(), Throttle { leaves_last_attempts: true, ..Throttle::NONE });
+    assert_eq!(brake.throttle(), Throttle { leaves_last_retries: true, ..Throttle::NONE });
 }
 
 #[test]

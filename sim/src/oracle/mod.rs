@@ -103,7 +103,7 @@ pub(crate) trait Oracle {
         let _ = (at, name, commands);
     }
 
-    /// Whether the oracle assumes that workers fetch at full speed, and that each failure uses an attempt.
+    /// Whether the oracle assumes that workers fetch at full speed, and run every retry that they fetch.
     fn assumes_healthy_workers(&self) -> bool {
         false
     }

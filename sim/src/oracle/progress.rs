@@ -36,7 +36,7 @@ struct Busy {
     held: u64,
     /// It had no free credit.
     full: u64,
-    /// It had a suspected poison message in flight, and those run one at a time.
+    /// Its service had a suspected poison message in flight, and those run one at a time.
     suspect: u64,
 }
 
@@ -111,6 +111,9 @@ impl Progress {
 
     fn look(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         let stalled = if self.full.iter().any(Option::is_some) { stalled(scene) } else { BTreeMap::new() };
+        let has_suspect = |who: &Who| scene.ledger.hands.left(*who).any(|hand| hand.is_held() && hand.deliveries > 1);
+        let with_suspect: Vec<u32> =
+            scene.ledger.hands.open().map(|(who, _)| who).filter(has_suspect).map(|who| who.service).collect();
         for (who, consumer) in scene.ledger.hands.open() {
             let busy = self.busy.entry(who).or_default();
             // A claim reserves the free credit until its reply arrives, so a congested connection to one broker can
@@ -123,7 +126,7 @@ impl Progress {
             if consumer.held + stalled.get(&who).copied().unwrap_or(0) >= consumer.in_flight {
                 busy.full = scene.at;
             }
-            if scene.ledger.hands.left(who).any(|hand| hand.is_held() && hand.deliveries > 1) {
+            if with_suspect.contains(&who.service) {
                 busy.suspect = scene.at;
             }
         }
@@ -238,7 +241,8 @@ impl Progress {
         let busy = self.busy.get(&who).copied().unwrap_or_default();
         let rests = if mode.block { scene.plan.knobs.retry_cap_ms * 1000 } else { 0 };
         let quiet = self.quiet.since(who.service, spot.broker, scene.at, scene.plan, |_| false);
-        let since = pending.since.max(said_at).max(busy.held).max(busy.full).max(owner.since).max(quiet);
+        let suspect = if pending.deliveries > 1 { busy.suspect } else { 0 };
+        let since = pending.since.max(said_at).max(busy.held).max(busy.full).max(suspect).max(owner.since).max(quiet);
         // An entry that a former owner's late read fetched is found only by a claim scan.
         let found = if from == who { 0 } else { 3 * scene.plan.knobs.claim_period_ms * 1000 * 6 / 5 };
         let most = self.limit_us(spot.broker, scene.plan) + rests + found;

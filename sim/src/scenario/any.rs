@@ -139,7 +139,7 @@ pub enum AnyScenario {
     /// | 3 | A broker is down for longer than `claim_idle` under long jobs, with `max_deliveries` 1 | |
     ///
     /// Invariant 78 applies: the message that crashes every worker is dead-lettered, and no other. Beside a broken worker,
-    /// the oracles that assume full speed and count every failure as an attempt are off.
+    /// the oracles that assume full speed are off.
     Workers,
 }
 

@@ -1,9 +1,8 @@
-//! A worker's trouble uses no attempt of its messages.
+//! A worker's trouble makes no message a dead letter.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 
-use flota_tokio::op::Retry;
 use flota_tokio::{Mail, Request};
 use tokio::sync::watch;
 
@@ -98,27 +97,6 @@ async fn a_backlog_that_really_is_bad_reaches_the_dead_letters() {
         tokio::spawn(group.run(|_| async { Err::<(), _>("bad") }));
     }
     eventually_async(|| dead_reasons(&clients[0]), |dead| dead.len() == 40).await;
-}
-
-#[tokio::test]
-async fn a_failing_worker_whose_few_keys_are_blocked_hands_over_its_partitions() {
-    require_redis!();
-    let servers = [Redis::start()];
-    let (broken, healthy, finished) = (client_of(&servers).await, client_of(&servers).await, Counter::default());
-    let topic = |client: &Client| client.topic("t").partitions(2);
-    let group = |client| topic(client).group("g").order(Order::Key).on_retry(Retry::Block).retry(20 * MS, 20 * MS);
-    let counter = finished.clone();
-    tokio::spawn(group(&broken).run(|_| async { Err::<(), _>("no database") }));
-    tokio::spawn(group(&healthy).run(move |_| {
-        counter.add();
-        async {}
-    }));
-    let owner = |partition| servers[0].text(&["HGET", "streaming:mq:lease:t:g:own", partition]);
-    let members = || ["0", "1"].map(|partition| owner(partition).split_once(' ').map(|(_, member)| member.to_string()));
-    eventually(members, |[a, b]| a.is_some() && b.is_some() && a != b).await;
-    topic(&healthy).send_all((0..40).map(|n| Message::new("x").key((n % 8).to_string()))).await;
-    finished.reaches(40).await;
-    assert_eq!(dead_reasons(&healthy).await, [""; 0]);
 }
 
 #[tokio::test]
@@ -231,6 +209,34 @@ async fn a_stop_uses_no_attempt_of_the_job_that_it_interrupts() {
         let _ = within(client.close(MS)).await;
     }
     assert_eq!(*attempts.lock().unwrap(), [1; 9]);
+}
+
+#[tokio::test]
+async fn a_thread_keeps_its_job_after_a_stop_until_it_returns_or_the_client_closes() {
+    require_redis!();
+    for closes in [false, true] {
+        let (servers, started) = ([Redis::start()], Counter::default());
+        let (old, new) = (client_of(&servers).await, client_of(&servers).await);
+        let (counter, gate) = (started.clone(), Arc::new(std::sync::Barrier::new(2)));
+        let (group, opened) = (old.topic("t").group("g").grace(MS).handler_timeout(100 * PATIENCE), gate.clone());
+        let runner = group.run_blocking(move |_: Job| {
+            counter.add();
+            opened.wait();
+        });
+        let (stopper, runner) = (runner.stopper(), tokio::spawn(runner));
+        new.topic("t").send("long").await.unwrap();
+        started.reaches(1).await;
+        stopper.stop();
+        within(runner).await.unwrap().unwrap();
+        if closes {
+            assert_eq!(within(old.close(MS)).await.unwrap().failed, 1);
+            let mut jobs = new.topic("t").group("g").claim_after(100 * PATIENCE).subscribe().await.unwrap();
+            let job = within(jobs.next()).await.unwrap();
+            assert_eq!((job.attempt(), job.done().await.unwrap()), (1, Settled::Ok));
+        }
+        gate.wait();
+        eventually(|| servers[0].count(&["XPENDING", &stream("t", 0), "g"]), |pending| *pending == 0).await;
+    }
 }
 
 #[tokio::test]

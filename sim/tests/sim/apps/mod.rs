@@ -2,6 +2,7 @@
 //! with `--cfg tokio_unstable`.
 
 mod adopted;
+mod application;
 mod bootstrap;
 mod bugs;
 mod controls;

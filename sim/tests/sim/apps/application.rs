@@ -1,0 +1,115 @@
+//! An ordinary application: each worker consumes several topics, whose jobs take from 1 ms to 10 minutes.
+//!
+//! In the first act, bursts of jobs fail and the workers are deployed, but no worker is broken. The second act adds a broken
+//! worker, a job that crashes its process, another deploy and a change of the fleet.
+
+mod oracles;
+mod plan;
+mod situations;
+mod worker;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use flota_core::driver::app::{Client, HandlerResult, Message};
+use flota_core::options::Options;
+use flota_sim::apps::{Apps, Env, check};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use self::plan::{FIRST_ACT_MS, Plan, Step};
+use self::worker::Ledger;
+use super::{HOUR, SECOND, seeds};
+
+fn application(seed: u64) -> Apps {
+    let plan = Arc::new(Plan::draw(seed));
+    let unbraked = first_act_without_brake(&plan);
+    let ledger = Ledger::new(&plan);
+    deployment(&plan, &ledger).test(async move |client, env| {
+        play(&plan, &ledger, u64::MAX, &client, &env).await?;
+        env.settle().await;
+        oracles::sound_jobs_do_not_wait_for_the_brake(&plan, &ledger, &unbraked);
+        oracles::no_handler_runs_too_often(&plan, &ledger);
+        oracles::only_bad_jobs_become_dead_letters(&plan, &ledger, &env);
+        Ok(())
+    })
+}
+
+fn first_act_without_brake(plan: &Arc<Plan>) -> Ledger {
+    let (plan, ledger) = (Arc::clone(plan), Ledger::new(plan));
+    let (seed, result) = (plan.seed, ledger.clone());
+    let apps = deployment(&plan, &ledger).options(move |usual| options(seed, usual).slow_when_failing(false));
+    let test = async move |client, env| {
+        play(&plan, &ledger, FIRST_ACT_MS, &client, &env).await?;
+        while ledger.jobs().iter().any(|job| job.sent_ms.is_some() && job.runs.is_empty()) {
+            sleep(SECOND).await;
+        }
+        Ok(())
+    };
+    apps.test(test).run().unwrap();
+    result
+}
+
+fn deployment(plan: &Arc<Plan>, ledger: &Ledger) -> Apps {
+    let (seed, plan, ledger) = (plan.seed, Arc::clone(plan), ledger.clone());
+    let apps = Apps::new(seed).brokers(plan.brokers).time_limit(HOUR).options(move |usual| options(seed, usual));
+    let apps = if plan.time_of(Step::FailOver).is_some() { apps.replicas() } else { apps };
+    apps.service("worker", plan.workers, async move |client, env| worker::run(&plan, &ledger, client, env).await)
+}
+
+fn options(seed: u64, usual: Options) -> Options {
+    if seed.is_multiple_of(3) { usual.namespace("shop") } else { usual }
+}
+
+async fn play(plan: &Plan, ledger: &Ledger, until_ms: u64, client: &Client, env: &Env) -> HandlerResult {
+    let began = Instant::now();
+    ledger.begin(env);
+    for (at_ms, step) in plan.steps.iter().copied().take_while(|(at_ms, _)| *at_ms < until_ms) {
+        sleep_until(began + Duration::from_millis(at_ms)).await;
+        match step {
+            Step::Send(number) => {
+                let job = plan.jobs[number];
+                let message = Message::new(number.to_string()).key(job.customer.to_string());
+                let topic = worker::topic(client, job.queue);
+                ledger.on_sent(number, env);
+                tokio::spawn(async move { topic.send(message).await.unwrap() });
+            }
+            Step::Restart(worker) => env.stop("worker", worker, SECOND / 2),
+            Step::Drain => env.drain(0),
+            Step::FailOver => env.fail_over(0),
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn the_trouble_of_one_job_harms_no_other() {
+    check(seeds(), application).unwrap();
+}
+
+#[cfg(feature = "mutants")]
+mod mutants {
+    use flota_core::mutant::Mutant;
+
+    use super::super::controls::assert_caught;
+    use super::application;
+
+    #[test]
+    fn a_further_attempt_is_caught() {
+        assert_caught(Mutant::LimitOffByOne, application, "ran too often");
+    }
+
+    #[test]
+    fn suspects_that_crash_together_are_caught() {
+        assert_caught(Mutant::SuspectsOverlap, application, "is a dead letter: deliveries");
+    }
+
+    #[test]
+    fn a_broken_worker_at_full_speed_is_caught() {
+        assert_caught(Mutant::FailingWorkerKeepsSpeed, application, "is a dead letter: no database");
+    }
+
+    #[test]
+    fn a_brake_without_evidence_is_caught() {
+        assert_caught(Mutant::BrakeWithoutEvidence, application, "without the brake");
+    }
+}

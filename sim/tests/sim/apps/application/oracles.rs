@@ -1,0 +1,54 @@
+//! What the application may expect, judged by the ledger and the dead letters.
+
+use std::collections::BTreeMap;
+
+use flota_sim::apps::Env;
+
+use super::plan::{Fate, Plan, Queue, Step};
+use super::worker::{History, Ledger};
+
+const DEFAULT_ATTEMPTS: u32 = 5;
+/// In a failover, the old primary accepts settlements for this long, and then discards them.
+const FAILOVER_MS: u64 = 11_000;
+
+/// Each run that ends by itself has its own attempt, within the limit, and knows whether that is the last.
+pub(super) fn no_handler_runs_too_often(plan: &Plan, ledger: &Ledger) {
+    for (job, History { runs, .. }) in plan.jobs.iter().zip(ledger.jobs().iter()) {
+        let most = plan.max_deliveries(job.queue).unwrap_or(DEFAULT_ATTEMPTS);
+        let may_be_undone = |at_ms: u64| {
+            let end_ms = at_ms + job.takes_ms + job.takes_ms / 20 + 10;
+            plan.time_of(Step::FailOver).is_some_and(|from| from <= end_ms && at_ms <= from + FAILOVER_MS)
+        };
+        let ended = runs.iter().filter(|run| run.end.is_some() && !may_be_undone(run.at_ms));
+        let is_within_limit = runs.iter().all(|run| run.attempt <= most && run.is_last == (run.attempt == most));
+        assert!(is_within_limit && ended.is_sorted_by(|a, b| a.attempt < b.attempt), "{job:?} ran too often: {runs:?}");
+    }
+}
+
+/// Every job ends. With the default attempts, a sound job ends with a success.
+pub(super) fn only_bad_jobs_become_dead_letters(plan: &Plan, ledger: &Ledger, env: &Env) {
+    let letters = Queue::ALL.iter().flat_map(|queue| env.dead_letters(&format!("{queue:?}")));
+    let letters: BTreeMap<_, _> = letters.map(|letter| (letter.body().to_vec(), letter)).collect();
+    for (number, (job, History { runs, .. })) in plan.jobs.iter().zip(ledger.jobs().iter()).enumerate() {
+        let Some(letter) = letters.get(number.to_string().as_bytes()) else {
+            assert!(runs.iter().any(|run| run.end == Some(Fate::Succeeds)), "{job:?} has not ended: {runs:?}");
+            continue;
+        };
+        let may_die = job.fate != Fate::Succeeds || plan.max_deliveries(job.queue).is_some();
+        assert!(may_die, "{job:?} is a dead letter: {}; {runs:?}", letter.reason().unwrap());
+    }
+}
+
+/// While no worker is broken, a sound job waits at most twice as long as without the brake, plus 2 s.
+pub(super) fn sound_jobs_do_not_wait_for_the_brake(plan: &Plan, ledger: &Ledger, unbraked: &Ledger) {
+    let wait_ms = |history: &History| Some(history.runs.first()?.at_ms - history.sent_ms?);
+    let (histories, unbraked) = (ledger.jobs(), unbraked.jobs());
+    for ((job, history), unbraked) in plan.jobs.iter().zip(histories.iter()).zip(unbraked.iter()) {
+        let Some(usual) = wait_ms(unbraked).filter(|_| job.fate == Fate::Succeeds) else { continue };
+        let waited = wait_ms(history).unwrap_or(u64::MAX);
+        assert!(
+            waited <= 2 * usual + 2_000,
+            "{job:?} waited {waited} ms, and {usual} ms without the brake: {history:?}"
+        );
+    }
+}

@@ -1,0 +1,183 @@
+//! Single situations that the random plans do not reach.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use flota_core::driver::app::{Client, Group, HandlerResult, Job, Message, Order, Stopping, Verdict, Worker};
+use flota_core::op::Retry;
+use flota_sim::apps::{Apps, Env, check, test};
+use tokio::time::{Instant, sleep};
+
+use super::super::{HOUR, Log, SECOND, seeds};
+use super::plan::{self, Fate, Plan, Queue};
+use super::{Ledger, deployment, oracles, play};
+
+/// Collects the diagnostics with this code.
+fn watch(client: &Client, code: &'static str, log: &Log) {
+    let (mut diagnostics, log) = (client.diagnostics(), log.clone());
+    tokio::spawn(async move {
+        while let Some(diagnostic) = diagnostics.next().await {
+            if diagnostic.code() == code {
+                log.add(diagnostic);
+            }
+        }
+    });
+}
+
+/// New jobs keep crashing the only worker, sooner than its sound job can end.
+fn many_crashes(seed: u64) -> Apps {
+    let mut plan = Plan { seed, brokers: 1, workers: 1, concurrency: 2, ..Plan::default() };
+    let queue = [Queue::Tasks, Queue::Accounts, Queue::Reports][seed as usize % 3];
+    plan.add(0, plan::Job { queue, customer: 0, takes_ms: 60_000, fate: Fate::Succeeds });
+    for number in 0..6 {
+        plan.add(
+            number * 50_000,
+            plan::Job { queue: Queue::Images, customer: 0, takes_ms: 1_500, fate: Fate::Crashes },
+        );
+    }
+    let (ledger, plan) = (Ledger::new(&plan), Arc::new(plan));
+    deployment(&plan, &ledger).test(async move |client, env| {
+        play(&plan, &ledger, u64::MAX, &client, &env).await?;
+        env.settle().await;
+        oracles::no_handler_runs_too_often(&plan, &ledger);
+        oracles::only_bad_jobs_become_dead_letters(&plan, &ledger, &env);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_long_job_survives_any_number_of_jobs_that_crash() {
+    check(seeds(), many_crashes).unwrap();
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_last_attempt_beside_other_jobs_is_caught() {
+    let mutant = flota_core::mutant::Mutant::LastAttemptShared;
+    super::super::controls::assert_caught(mutant, many_crashes, "is a dead letter: deliveries");
+}
+
+#[test]
+fn a_broken_worker_buries_no_backlog_beside_a_slow_one() {
+    const OPTIONS: [fn(Group) -> Group; 5] = [
+        |group| group,
+        |group| group.order(Order::Key),
+        |group| group.order(Order::Key).on_retry(Retry::Block),
+        |group| group.fair_by_key().track(HOUR),
+        |group| group.dedupe(HOUR),
+    ];
+    let build = |seed: u64| {
+        let worker = async move |client: Client, env: Env| {
+            let group = OPTIONS[seed as usize % 5](client.topic("t").partitions(2).group("g").concurrency(2));
+            let handler = async |_| {
+                (env.instance() > 0).then_some(()).ok_or("no database")?;
+                sleep([SECOND / 2, 5 * SECOND][seed as usize % 2]).await;
+                HandlerResult::Ok(())
+            };
+            group.run(&handler).await
+        };
+        Apps::new(seed).service("worker", 2, worker).test(async |client, env| {
+            sleep(15 * SECOND).await;
+            client.topic("t").partitions(2).send_all((0..40).map(|n| Message::new("x").key((n % 8).to_string()))).await;
+            env.settle().await;
+            assert_eq!(env.dead_letters("t").len(), 0);
+            Ok(())
+        })
+    };
+    check(seeds(), build).unwrap();
+}
+
+#[test]
+fn a_stop_leaves_a_job_with_its_handler_until_that_obeys_returns_or_times_out() {
+    // The handler's duration, when the stop ends, and the attempts that another worker gets.
+    for (takes, stops_after, repeats) in [(None, 10, &["1"][..]), (Some(100), 100, &[]), (Some(3_600), 600, &["2"])] {
+        for order in [Order::None, Order::Key] {
+            test(async move |client, env| {
+                let group = client.topic("t").group("g").order(order).track(HOUR).handler_timeout(600 * SECOND);
+                let old = group.run_cooperative(async |_, stop: Stopping| match takes {
+                    Some(seconds) => tokio::spawn(sleep(seconds * SECOND)).await.map_err(|_| "lost"),
+                    None => tokio::spawn(stop).await.map_err(|_| "lost").and(Err("aborted")),
+                });
+                let (log, began) = (Log::default(), Instant::now());
+                let deploy = async {
+                    client.topic("t").send("x").await.unwrap();
+                    sleep(SECOND / 2).await;
+                    let log = log.clone();
+                    tokio::spawn(group.run_blocking(move |job: Job| log.add(job.attempt())));
+                };
+                Worker::new().with(old).run_until(deploy).await?;
+                assert_eq!(began.elapsed().as_secs(), stops_after);
+                env.settle().await;
+                assert_eq!(log.lines(), repeats);
+                Ok(())
+            });
+        }
+    }
+}
+
+#[test]
+fn a_slow_handler_is_named_at_its_timeout_and_is_live_while_it_reports_progress() {
+    test(async |client, _| {
+        let log = Log::default();
+        watch(&client, "handler_timeouts", &log);
+        let id = client.topic("t").send("x").await?.id.to_string();
+        tokio::spawn(client.topic("t").group("g").run_cooperative(async |job: Job, _| {
+            for percent in 0..10 {
+                sleep(20 * SECOND).await;
+                job.progress(percent);
+            }
+            sleep(HOUR).await;
+        }));
+        sleep(26 * SECOND).await;
+        assert!(log.lines()[0].contains(&id) && log.lines()[0].contains("`handler_timeout`"));
+        let mut seconds = 26;
+        while client.health().await.is_live() {
+            sleep(SECOND).await;
+            seconds += 1;
+        }
+        assert!((229..=232).contains(&seconds), "{seconds}");
+        Ok(())
+    });
+}
+
+#[test]
+fn each_dead_letter_is_logged_or_counted() {
+    let log = Log::default();
+    let lines = log.clone();
+    let worker = async move |client: Client, env: Env| {
+        watch(&client, "dead_lettered", &lines);
+        let handler = async |job: Job| match job.body() {
+            b"defer" => Verdict::Retry { reason: "429".into(), after: Some(Duration::ZERO) },
+            b"reject" => Verdict::Reject { reason: "empty".into() },
+            _ => {
+                env.kill("worker", 0, SECOND);
+                std::future::pending().await
+            }
+        };
+        client.topic("t").group("g").max_deliveries(2).run(&handler).await
+    };
+    let test = async move |client: Client, env: Env| {
+        let ends = [("defer", "2 attempts: 429"), ("reject", "1 attempt: empty"), ("crash", "2 attempts: deliveries")];
+        for (number, (body, end)) in ends.into_iter().enumerate() {
+            let id = client.topic("t").send(body).await?.id;
+            env.settle().await;
+            let line = &log.lines()[number];
+            assert!(
+                line.starts_with(&format!(r#"job {id} of topic "t", group "g" is a dead letter after {end}"#)),
+                "{line}"
+            );
+        }
+        sleep(20 * SECOND).await;
+        client.topic("t").send_all(["reject"; 500]).await;
+        while !log.lines().last().unwrap().contains("more job(s)") {
+            sleep(SECOND).await;
+            client.health().await;
+        }
+        assert_eq!(
+            log.lines()[23..],
+            [r#"480 more job(s) of topic "t", group "g" became dead letters, last with: empty"#]
+        );
+        Ok(())
+    };
+    Apps::new(0).service("worker", 1, worker).test(test).run().unwrap();
+}

@@ -1,5 +1,6 @@
 //! The job controls of the command: limits, priorities, `job`, `recur` and `--debounce`.
 
+mod names;
 mod tenants;
 
 use std::collections::BTreeSet;

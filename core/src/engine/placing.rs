@@ -1,7 +1,9 @@
 //! Assigns waiting sends and calls to brokers.
 
 use super::Engine;
+use crate::config::Placement;
 use crate::effect::Route;
+use crate::id::{BrokerId, OpId};
 use crate::machine::placement::KeyChanges;
 use crate::mutant::Mutant;
 use crate::output::{Event, KeysMoved, Output, Warning};
@@ -28,7 +30,7 @@ impl Engine {
             }
             let Some((op, key)) = self.producer.next_waiting() else { break };
             let (placement, balancer, mut cx) = self.lend_placement_of_sends();
-            let Some(broker) = placement.pick(key, balancer, &mut cx) else {
+            let Some(broker) = placement.pick(key, balancer, &mut cx).or_else(|| self.substitute_home(op, key?)) else {
                 if key.is_some() {
                     // Only this key is blocked. Other keys may belong to available brokers.
                     self.producer.hold(op);
@@ -59,6 +61,13 @@ impl Engine {
             // Fail the operations whose wait time is zero.
             producer.on_deadline(&mut cx);
         }
+    }
+
+    /// The broker for a scheduled name whose home is unavailable. Under strict placement, a name waits like a key.
+    #[cold]
+    fn substitute_home(&self, op: OpId, hash: u64) -> Option<BrokerId> {
+        let may_move = self.producer.is_placed_by_name(op) && self.config.placement != Placement::Strict;
+        may_move.then(|| self.brokers.placement.next_home(hash))?
     }
 
     /// Assigns waiting service calls to brokers.

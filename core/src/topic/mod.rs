@@ -362,8 +362,9 @@ impl Message {
 
     /// Delays delivery. Until it is due, the message waits on its broker and can be cancelled by its id.
     ///
-    /// If you send the same id and key twice, only one message waits. It keeps the first body and due time, and the
-    /// second send reports the diagnostic `already_scheduled`.
+    /// If you send a [unique name](Self::unique) twice, with the same key or without one, only one message waits. It keeps
+    /// the first body and due time, and the second send reports the diagnostic `already_scheduled`. The key, or else the
+    /// name, decides the broker and the partition, so both messages wait if either has changed between the sends.
     ///
     /// With a key, the delay starts when the broker stores the message, so messages of one key with the same delay keep
     /// their order.

@@ -5,7 +5,7 @@
 
 use core::fmt;
 
-use crate::name::MessageId;
+use crate::name::{MessageId, fnv1a};
 
 /// The field with the run that a send has begun.
 pub(crate) const SENT: &str = "flota-run";
@@ -23,6 +23,11 @@ pub(crate) struct Run(pub(crate) u64);
 /// Whether senders may use an id again. The ids that Flota chooses, UUIDs of version 7, belong to one send.
 pub(crate) fn is_reusable(id: MessageId) -> bool {
     id.0[6] >> 4 != 7
+}
+
+/// The hash by which producers and drains place a scheduled message without a key, if its id can be sent again.
+pub(crate) fn name_hash(id: MessageId) -> Option<u64> {
+    is_reusable(id).then(|| fnv1a(&id.0))
 }
 
 impl Run {

@@ -102,6 +102,9 @@ async fn a_broker_without_a_replica_gets_messages_only_after_it_has_one() {
     let results = within(topic.send_all((0..1_000).map(|n| n.to_string()))).await;
     assert!(results.iter().all(Result::is_ok));
     assert_eq!([length(&first_replica, "t"), length(&servers[1], "t")], [1_000, 0]);
+    let names = (0..40).map(|n| Message::new("x").unique(n.to_string()).delay(Duration::from_secs(600)));
+    assert!(within(topic.send_all(names)).await.iter().all(Result::is_ok));
+    assert_eq!(first_replica.count(&["ZCARD", "streaming:mq:delay:t:0"]), 40);
 
     let second_replica = replica_of(&servers[1]).await;
     within(async {

@@ -223,6 +223,11 @@ impl Homes {
         self.home(key).filter(|home| self.is_open(*home))
     }
 
+    pub(super) fn pick_among_open(&self, key: u64) -> Option<BrokerId> {
+        let open = self.owners.ready().iter().copied().filter(|broker| self.is_open(*broker));
+        open.max_by_key(|broker| self.weight(*broker, key))
+    }
+
     /// Returns the key's home, whether or not it is available.
     pub(super) fn home(&self, key: u64) -> Option<BrokerId> {
         self.owners.pick_highest(|broker| self.weight(broker, key))

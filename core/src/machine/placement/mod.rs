@@ -213,6 +213,11 @@ impl Placement {
         self.homes.pick(key).is_some()
     }
 
+    /// The home that a key would have without the unavailable brokers.
+    pub(crate) fn next_home(&self, key: u64) -> Option<BrokerId> {
+        self.homes.pick_among_open(key)
+    }
+
     /// Whether the changes have moved `key` away from its home `from`.
     pub(crate) fn has_moved(&self, key: u64, from: BrokerId, changes: &KeyChanges) -> bool {
         self.homes.has_moved(key, from, changes)

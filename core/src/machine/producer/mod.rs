@@ -12,6 +12,7 @@
 mod audit;
 mod entry;
 mod keyed;
+mod named;
 mod outcome;
 mod overtaken;
 mod pushed;
@@ -59,7 +60,7 @@ use crate::timers::{TimerSlot, Timers};
 use crate::topic::partitions::Count;
 use crate::topic::registry::Registry;
 use crate::topic::retention::VersionedRetention;
-use crate::topic::run::{Run, is_reusable};
+use crate::topic::run::{Run, is_reusable, name_hash};
 use crate::topic::{Expires, Message, TopicSpec, When};
 
 /// All accepted operations, from submission to completion.
@@ -152,6 +153,7 @@ struct Sending {
     needs_run: bool,
     body: Bytes,
     extra: Option<Arc<Extra>>,
+    /// The hash of the key, or else of the [name](named) of a scheduled message.
     key_hash: Option<u64>,
     /// The earliest delivery time of a delayed message.
     due: Option<Due>,
@@ -233,7 +235,7 @@ impl Producer {
             if let (Some(quiet), None, Some(_)) = (topic.debounce(), due, &attributes.key) {
                 due = Some(Due::Debounced(delay_ms(quiet)));
             }
-            key_hash = attributes.key.as_deref().map(fnv1a);
+            key_hash = attributes.key.as_deref().map(fnv1a).or_else(|| due.and(id).and_then(name_hash));
             extra = extra_fields(*attributes);
             topic.run().into_iter().for_each(|run| runs::add_field(&mut extra, run));
         }

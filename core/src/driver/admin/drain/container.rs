@@ -235,7 +235,7 @@ fn waiting(reply: &Reply, prefix: &str) -> Option<Vec<Item>> {
         let fields = parts.nth(1)?.items()?.filter_map(View::slice).collect();
         // A retry is named after its entry id, which is unique only within one partition of one store.
         let name = if id.get(1) == Some(&b':') { [prefix.as_bytes(), &id].concat().into() } else { id.clone() };
-        Some(Item::new(id, [name, parts.next()?.slice()?].into(), fields))
+        Some(Item::of_bucket(id, [name, parts.next()?.slice()?].into(), fields))
     };
     reply.view().items()?.map(item).collect()
 }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::driver::admin::{PAGE_BYTES, SCRIPT_VALUES, word};
-use crate::name::fnv1a;
+use crate::name::{MessageId, fnv1a};
 use crate::reply::{StreamId, Writer};
 use crate::topic::run::{self, Run};
 use crate::topic::stored::{self, Times};
@@ -21,7 +21,7 @@ pub(super) struct Item {
     head: Vec<Bytes>,
     /// Alternating names and values.
     fields: Vec<Bytes>,
-    /// The hash of its ordering key.
+    /// The hash of its ordering key, or else of the name of a scheduled message.
     key: Option<u64>,
     /// Whether all fields are another program's data, so that none may be interpreted or added.
     is_opaque: bool,
@@ -32,6 +32,13 @@ impl Item {
     pub(super) fn new(id: Bytes, head: Vec<Bytes>, fields: Vec<Bytes>) -> Self {
         let item = Self { id, head, fields, key: None, is_opaque: false };
         Self { key: item.field("key").map(|key| fnv1a(key)), ..item }
+    }
+
+    /// A retry or a scheduled message, whose item is its id. A scheduled name goes where producers will send it again.
+    pub(super) fn of_bucket(id: Bytes, head: Vec<Bytes>, fields: Vec<Bytes>) -> Self {
+        let name = core::str::from_utf8(&id).ok().and_then(MessageId::parse).and_then(run::name_hash);
+        let item = Self::new(id, head, fields);
+        Self { key: item.key.or(name), ..item }
     }
 
     /// An entry of a partition, as it is stored.

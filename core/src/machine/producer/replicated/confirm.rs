@@ -132,7 +132,8 @@ impl Producer {
             let Some(Pending::Send(sending)) = self.ops.get(written.op) else { continue };
             if sending.policy == Policy::AtMostOnce || sending.deadline <= cx.now.mono {
                 self.fail_unconfirmed(id, written.op, cx);
-            } else if sending.key_hash.is_none() && !self.is_grace_over {
+            } else if !sending.has_key() && !self.is_grace_over {
+                self.unpin_name(written.op);
                 written.is_requeued = true;
                 self.on_orphan(written.op, id.broker, true, cx);
             }

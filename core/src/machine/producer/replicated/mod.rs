@@ -249,7 +249,8 @@ impl Producer {
             Session::default()
         });
         if session.is_blocked() {
-            if sending.key_hash.is_none() || self.is_grace_over {
+            if !sending.has_key() || self.is_grace_over {
+                self.unpin_name(op);
                 return self.place_again(op, cx);
             }
             if sending.deadline <= cx.now.mono {

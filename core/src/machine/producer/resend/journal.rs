@@ -111,7 +111,7 @@ impl Journal {
     }
 
     pub(super) fn has_keyed(&self) -> bool {
-        self.kept().any(|sending| sending.key_hash.is_some())
+        self.kept().any(Sending::has_key)
     }
 
     /// Whether the server had a replica lately that is not known to have the first `sends`.

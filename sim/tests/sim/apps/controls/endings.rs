@@ -100,7 +100,14 @@ fn a_scheduled_run_does_not_displace_a_later_one() {
             let cancelled = topic.send(later("old", "a").key("k")).await?.id;
             client.admin().cancel_job("t", cancelled, Some("g")).await?;
             topic.send(later("new", "a").key("k")).await?;
-            let (first, second) = (topic.send(later("old", "b")).await?, topic.send(later("new", "b")).await?);
+            let first = topic.send(later("old", "b")).await?;
+            // A key takes the name to the other broker.
+            let mut second = first;
+            for key in 0..32 {
+                if second.broker == first.broker {
+                    second = topic.send(later("new", "b").key(key.to_string())).await?;
+                }
+            }
             assert_ne!(first.broker, second.broker);
             env.drain(broker);
             for id in [cancelled, second.id] {
@@ -110,6 +117,26 @@ fn a_scheduled_run_does_not_displace_a_later_one() {
         };
         simulate(Ok, test);
     }
+}
+
+#[test]
+fn a_scheduled_name_has_one_place_and_does_not_wait_for_a_dead_broker() {
+    let apps = Apps::new(1).brokers(3).test(async |client, env| {
+        let topic = client.topic("t").partitions(4);
+        for round in 0..2 {
+            let began = Instant::now();
+            for name in 0..20 {
+                let message = Message::new("x").unique(format!("{round}-{name}")).delay(HOUR);
+                let (first, second) = (topic.send(message.clone()).await?, topic.send(message).await?);
+                assert_eq!((first.broker, first.partition), (second.broker, second.partition));
+            }
+            assert!(began.elapsed() < 3 * SECOND);
+            env.crash_broker(round, HOUR);
+            sleep(SECOND).await;
+        }
+        Ok(())
+    });
+    apps.run().unwrap();
 }
 
 #[test]

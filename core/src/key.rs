@@ -295,6 +295,17 @@ mod controls {
         format!("streaming:mq:job:{topic}:ended").into()
     }
 
+    /// The sorted set that says whether a group tracks its jobs: `on` and `off`, scored by expiry.
+    pub(crate) fn tracking(topic: &str, group: &str) -> Key {
+        format!("streaming:mq:topic:{topic}:tracking:{group}").into()
+    }
+
+    pub(crate) fn is_tracking(key: &str) -> bool {
+        key.strip_prefix("streaming:mq:topic:")
+            .and_then(|rest| rest.rsplit_once(":tracking:"))
+            .is_some_and(|(topic, group)| super::is_topic(topic) && crate::name::is_name(group))
+    }
+
     pub(crate) fn is_cancel_marks(key: &str) -> bool {
         key.strip_prefix("streaming:mq:job:")
             .and_then(|rest| rest.strip_suffix(":cancelled"))

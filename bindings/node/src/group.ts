@@ -69,7 +69,7 @@ export type GroupOptions = Optional<{
   track: Duration;
 }>;
 
-/** A job without a `unique` name is `unknown` until its first attempt, unless it is scheduled. */
+/** A queued job is `waiting`. Without a `unique` name, it is `unknown` until its group has had a worker with `track`. */
 export type JobState =
   | 'unknown' | 'scheduled' | 'waiting' | 'running' | 'stalled' | 'retrying'
   | 'done' | 'dead' | 'cancelled' | 'expired' | 'replaced';

@@ -76,7 +76,7 @@ export interface Recurring<T> {
 /**
  * - `marked`: groups with the option `track` skip the job, or abort its signal.
  * - `removed`: the job was still scheduled, and has been deleted.
- * - `untracked`: no consumer has the option `track`, so the job will run.
+ * - `untracked`: no consumer is known to have the option `track`, so the job may still run.
  * - `finished`, `not_found`: the job has ended, or no job has this unique name. Nothing was changed.
  */
 export type Cancellation = 'marked' | 'removed' | 'untracked' | 'finished' | 'not_found';

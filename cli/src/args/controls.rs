@@ -36,7 +36,7 @@ fn weighted(text: &str) -> Result<(String, u32), String> {
 ///
 /// Only consumers that use --track record their jobs and obey a cancellation. Each send of a --unique name and each replay
 /// begins a run, and the state is that of the latest: scheduled, waiting, running, stalled, retrying, done, dead, cancelled,
-/// expired or replaced. A job is unknown after its record has expired, and while it waits without a name.
+/// expired or replaced. A job is unknown after its record has expired, or if its group does not track.
 #[derive(Debug, Args)]
 #[command(after_help = examples(&[
     ("Show the job whose id `flota send --print-ids` has printed", r#"flota job show exports "$id""#),
@@ -62,7 +62,7 @@ pub(crate) enum JobCommand {
     Wait(JobWaitArgs),
     /// Cancel a job: skip it if it is waiting, and stop its handler if it is running
     ///
-    /// Later sends of its name still run. The exit status is 1 if the job has already finished, if its running consumers
+    /// Later sends of its name still run. The exit status is 1 if the job has already finished, if its consumers
     /// do not use --track, or if a broker is unavailable.
     #[command(after_help = examples(&[("Cancel it for one group only", r#"flota job cancel exports "$id" --group render"#)]))]
     Cancel(JobIdArgs),

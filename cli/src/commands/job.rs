@@ -81,7 +81,7 @@ async fn wait(fleet: &Fleet, job: &JobIdArgs, limit: Option<Duration>) -> Result
         }
         (TrackedState::Unknown, _) => {
             Err(Failure::new("timeout", format!("job {} has no record after --timeout", job.id))
-                .hint("it may still be waiting; check the id, and that its consumers use --track"))
+                .hint("check the id, and that its consumers use --track"))
         }
         (state, _) => Err(Failure::new("timeout", format!("job {} is still {state} after --timeout", job.id))),
     }

@@ -1,6 +1,7 @@
 //! The job controls of the command: limits, priorities, `job`, `recur` and `--debounce`.
 
 mod names;
+mod status;
 mod tenants;
 
 use std::collections::BTreeSet;

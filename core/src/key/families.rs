@@ -54,6 +54,8 @@ pub(super) const FAMILIES: &[(&str, Owner, Fate)] = &[
     ("streaming:mq:job:T:ended", Owner::Topic, Fate::Copied),
     ("streaming:mq:topic:T:index:G:i", Owner::Group, Fate::Left),
     ("streaming:mq:topic:T:index:G:i:retry", Owner::Group, Fate::Left),
+    ("streaming:mq:topic:T:index:G:i:unnamed", Owner::Group, Fate::Left),
+    ("streaming:mq:topic:T:tracking:G", Owner::Group, Fate::Copied),
     ("streaming:mq:topic:T:tenants:G:…", Owner::Group, Fate::Left),
     ("streaming:mq:recur:T:N", Owner::Topic, Fate::Left),
     ("streaming:mq:schedules", Owner::Fleet, Fate::Left),

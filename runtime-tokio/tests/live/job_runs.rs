@@ -39,6 +39,27 @@ async fn a_backlog_is_read_once_to_find_its_names() {
 }
 
 #[tokio::test]
+async fn a_job_without_a_name_is_found_by_its_time_or_else_through_an_index() {
+    require_redis!();
+    let servers = [Redis::start()];
+    let topic = client_of(&servers).await.topic("t");
+    let jobs = within(topic.group("g").track(HOUR).subscribe()).await.unwrap();
+    within(jobs.close(HOUR)).await.unwrap();
+    let look_up = async |id| {
+        let before = xranges(&servers[0]);
+        assert_eq!(within(topic.group("g").status(id)).await.unwrap().state, TrackedState::Waiting);
+        xranges(&servers[0]) - before
+    };
+    // The clock of this producer is years behind.
+    let id = |number: u32| MessageId::parse(&format!("01000000-0000-7000-8000-{number:012x}")).unwrap();
+    within(topic.send_all((0..5_000).map(|number| Message::new("x").id(id(number))))).await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    assert!(look_up(within(topic.send("x")).await.unwrap().id).await < 20);
+    assert!(look_up(id(4_000)).await > 20);
+    assert!(look_up(id(3_000)).await < 20);
+}
+
+#[tokio::test]
 async fn a_refused_cancellation_writes_nothing() {
     require_redis!();
     let servers = [Redis::start()];

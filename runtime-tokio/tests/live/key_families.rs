@@ -121,6 +121,7 @@ async fn use_topic(client: &Client, server: &Redis) -> BTreeSet<String> {
     assert_eq!(group.wait(MessageId::of(b"done"), PATIENCE).await.unwrap().state, TrackedState::Done);
     let unfinished = next("released").await;
     topic.send_all(["backlog"; 60]).await;
+    group.status(MessageId::parse("01900000-0000-7000-8000-000000000000").unwrap()).await.unwrap();
     let seen = keys(server);
     jobs.close(Duration::ZERO).await.unwrap();
     drop(unfinished);

@@ -29,7 +29,8 @@ class JobStatus:
 
     state: str
     """`unknown`, `scheduled`, `waiting`, `running`, `stalled`, `retrying`, or the final `done`, `dead`, `cancelled`,
-    `expired` or `replaced`. A job without a `unique` name is `unknown` until it starts, unless it is scheduled."""
+    `expired` or `replaced`. A queued job without a `unique` name is `unknown` until its group has had a worker with
+    `track`."""
     is_final: bool
     is_partial: bool
     """Whether a broker could not be read, and may have a newer record."""

@@ -45,7 +45,7 @@ class Stream(Generic[T]):
 
         - `marked`: those groups skip the job, or abort its handler.
         - `removed`: the job was still scheduled, and has been deleted.
-        - `untracked`: no consumer has the option `track`, so the job will run.
+        - `untracked`: no consumer is known to have the option `track`, so the job may still run.
         - `finished`, `not_found`: the job has ended, or no job has this unique name. Nothing was changed.
         """
         return str(value_of(self._handle.connection.request(self._cancel(expect_id(id)))))

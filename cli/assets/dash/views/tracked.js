@@ -41,7 +41,7 @@ export function statusCard(topic, job, status) {
     { label: 'Result or error', style: 'text.full', cell: (it) => traceback(it.error) ?? text(it.error ?? result(it)) },
   ];
   if (status.allow_changes) columns.push({ label: 'Action', style: 'num.action', cell: (it) => cancelButton(topic, job.id, it) });
-  const note = 'A job has no record while it waits unnamed, after its record has expired, and in a group that does not track.';
+  const note = 'A job has no record if it was never sent, after its record has expired, and in a group that does not track.';
   return card(`Job ${job.id}`, null,
     job.groups.length > 0 ? table('Status', columns, job.groups, (it) => ({ key: it.group })) : empty('The topic has no group'),
     job.groups.some((it) => it.state === 'unknown') && h('div.toolbar.muted', null, note));

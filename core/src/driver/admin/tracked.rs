@@ -3,6 +3,7 @@
 mod cancel;
 mod life_cycle;
 mod search;
+mod tracking;
 mod wait;
 
 use alloc::collections::BTreeSet;
@@ -15,7 +16,8 @@ use bytes::Bytes;
 
 pub use self::cancel::Cancellation;
 use self::life_cycle::{Evidence, Latest};
-use self::search::{Retries, Subject};
+use self::search::{Depth, Subject};
+use self::tracking::Tracking;
 use super::{Access, Admin, Broker, Scope, check, parse, words};
 use crate::command::Command;
 use crate::driver::Group;
@@ -59,8 +61,8 @@ use crate::topic::run::Run;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TrackedState {
-    /// There is no trace of the job: its record has expired, its group does not track, or it was never sent. A job without a
-    /// unique name is also unknown while it waits in its partition.
+    /// There is no trace of the job: its record has expired, its group does not track, or it was never sent. A waiting job
+    /// without a unique name is unknown unless a consumer of its group has tracked jobs within the last 30 days.
     Unknown,
     /// A handler is running.
     Running,
@@ -73,6 +75,7 @@ pub enum TrackedState {
     /// The job is a dead letter.
     Dead,
     /// The job was cancelled, deleted while it was scheduled, or skipped by a reset. A tracking consumer does not start it.
+    /// If another consumer runs it, the job becomes unknown.
     Cancelled,
     /// The job waits for its due time.
     Scheduled,
@@ -131,8 +134,9 @@ impl Group {
     /// their jobs, but this handle need not.
     ///
     /// The call reads every broker. The first lookup of a unique name also reads the group's backlog, in steps of 2,000
-    /// entries. It leaves an index of about 25 bytes for each named message, which later lookups extend, and which expires
-    /// ten minutes after the last of them.
+    /// entries. So does that of another job without a record, unless the send time in its id leads to its message. This
+    /// leaves an index of about 25 bytes for each message, which later lookups extend, and which expires ten minutes after
+    /// the last of them.
     ///
     /// # Errors
     ///
@@ -180,23 +184,51 @@ impl Admin {
 impl Scope {
     async fn latest(&mut self, job: Subject<'_>) -> Result<(Latest, Evidence), Error> {
         self.miss_vanished().await?;
-        let mut evidence = self.search(job, Retries::None).await?;
-        self.read_marks(job, &mut evidence).await?;
+        let mut evidence = self.search(job, Depth::Usual).await?;
         let state = evidence.latest(job.group).status.state;
-        // Deduplication postpones a send without a record, and it becomes a run unless the earlier one succeeds.
-        if evidence.is_reusable && state.is_final() && state != TrackedState::Done {
-            evidence = self.search(job, Retries::Near).await?;
-            self.read_marks(job, &mut evidence).await?;
+        if evidence.is_reusable {
+            // Deduplication postpones a send without a record, and it becomes a run unless the earlier one succeeds.
+            if state.is_final() && state != TrackedState::Done {
+                evidence = self.search(job, Depth::NearRetries).await?;
+            }
+        } else if evidence.lacks_message() && self.is_known_to_track(job, evidence.tracking).await? {
+            for depth in [Depth::NearSend, Depth::Backlog] {
+                if evidence.lacks_message() {
+                    evidence = self.search(job, depth).await?;
+                }
+            }
         }
+        self.verify_cancellation(job, &mut evidence).await?;
         let mut latest = evidence.latest(job.group);
-        let is_presumed = latest.status.state == TrackedState::Cancelled && latest.written_ms.is_none();
-        if is_presumed && self.ignoring(job.topic).await?.contains(job.group) {
-            evidence.cancelled.clear();
-            latest = evidence.latest(job.group);
-        }
         let may_change = evidence.is_reusable || latest.status.state != TrackedState::Done;
         latest.status.is_partial = self.is_partial() && may_change;
         Ok((latest, evidence))
+    }
+
+    /// Removes a cancellation from `evidence` if a consumer that does not track will run the job, or may have done so.
+    async fn verify_cancellation(&mut self, job: Subject<'_>, evidence: &mut Evidence) -> Result<(), Error> {
+        let Latest { status, written_ms, is_presumed, .. } = evidence.latest(job.group);
+        if is_presumed {
+            let tracking = self.tracking(job, evidence.tracking).await?;
+            if tracking == Tracking::Off && written_ms.is_none() {
+                evidence.cancelled.clear();
+            }
+            if evidence.lacks_cancelled_message() {
+                *evidence = self.search(job, Depth::AllRetries).await?;
+            }
+            // A tracking consumer records a skip before it settles the message.
+            if evidence.lacks_cancelled_message() && !self.is_partial() {
+                evidence.discard();
+            } else if tracking == Tracking::Off {
+                evidence.cancelled.clear();
+            }
+        } else if status.state == TrackedState::Cancelled {
+            let may_have_run_again = evidence.is_reusable && Some(evidence.read_ms) >= written_ms;
+            if may_have_run_again && self.tracking(job, evidence.tracking).await? != Tracking::On {
+                evidence.discard();
+            }
+        }
+        Ok(())
     }
 
     /// `only`, or else the registered groups of a topic and those that have a record of the job.
@@ -208,19 +240,6 @@ impl Scope {
         let registry = self.registry(topic).await?;
         let live = registry.groups(topic).filter(|(_, is_live, ..)| *is_live).map(|(name, ..)| name.into());
         Ok(live.chain(recorded).collect())
-    }
-
-    /// The groups of a topic that have running consumers, of which none tracks its jobs.
-    async fn ignoring(&mut self, topic: &str) -> Result<BTreeSet<String>, Error> {
-        let readers = self.each(|broker| async move { broker.readers(topic).await }).await?;
-        let reading: BTreeSet<String> = readers.into_iter().flatten().flatten().map(|(group, _)| group).collect();
-        Ok(&reading - &self.tracking(topic).await?)
-    }
-
-    /// The groups of a topic in which a running consumer tracks its jobs.
-    async fn tracking(&mut self, topic: &str) -> Result<BTreeSet<String>, Error> {
-        let all = self.each(Broker::registrations).await?.into_iter().flatten();
-        Ok(all.filter(|of| of.topic == topic && of.limit.is_none()).map(|of| of.group).collect())
     }
 }
 

@@ -1,5 +1,5 @@
 //! Registers the limits and the tracking of each consumer, so that an operator can learn of consumers that disagree,
-//! and marks the groups that have reached a limit.
+//! and marks the groups that track their jobs or have reached a limit.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -11,11 +11,13 @@ use super::Source;
 use super::io::{Io, Tag};
 use super::script::{EXPIRING, ScriptCall, word};
 use crate::id::BrokerId;
-use crate::key;
+use crate::key::{self, Key};
 use crate::time::Mono;
 
 const LIFETIME: Duration = Duration::from_secs(30);
 const RENEWAL: Duration = Duration::from_secs(10);
+/// How often a group is marked as tracking, and how long the mark lives, which is far longer than its consumer.
+const TRACKING: [Duration; 2] = [Duration::from_secs(600), Duration::from_secs(30 * 86_400)];
 /// The shortest period over which a group is judged to be throttled, and how long its mark lives.
 const THROTTLED: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(10)];
 
@@ -49,6 +51,8 @@ pub(super) struct Presence {
     members: Vec<String>,
     brokers: BTreeSet<BrokerId>,
     renew_at: Mono,
+    /// The key that marks the group as tracking, and when to write it again.
+    tracking: Option<(Key, Mono)>,
     throttling: Throttling,
 }
 
@@ -82,6 +86,7 @@ impl Presence {
             members: members.collect(),
             brokers: BTreeSet::new(),
             renew_at: Mono(0),
+            tracking: source.settings.track.map(|_| (key::tracking(source.topic(), source.group()), Mono(0))),
             throttling: Throttling::default(),
         }
     }
@@ -102,6 +107,19 @@ impl Presence {
             }
             pair.iter().for_each(|broker| io.send(*broker, self.call(LIFETIME), Tag::None));
             self.brokers = pair.into_iter().collect();
+            self.mark_tracking(io);
+        }
+    }
+
+    fn mark_tracking(&mut self, io: &mut Io<'_>) {
+        if let Some((key, due)) = &mut self.tracking
+            && (*due <= io.now.mono || io.has_fleet_changed)
+        {
+            for broker in &self.brokers {
+                *due = io.now.mono + TRACKING[0];
+                let args = [word("on"), word(TRACKING[1].as_millis())];
+                io.send(*broker, EXPIRING.call(core::slice::from_ref(key), args), Tag::None);
+            }
         }
     }
 

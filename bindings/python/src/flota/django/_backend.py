@@ -80,7 +80,7 @@ class Backend(BaseTaskBackend):
         self.validate_task(task)
         at = task.run_after.astimezone() if task.run_after else None
         call = Call(new_id(task), task.module_path, to_json(args), to_json(kwargs), at.timestamp() if at else None)
-        # Without a unique name, a queued job would look like one that does not exist.
+        # Without a unique name, a job queued before the first worker would look like one that does not exist.
         return call, {"unique": call.id, "at": at}
 
     def get_result(self, result_id: str) -> TaskResult[..., Any]:

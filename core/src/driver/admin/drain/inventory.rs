@@ -19,7 +19,7 @@ use crate::topic::retention::VersionedRetention;
 pub(super) struct Inventory {
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) queues: Queues,
-    /// The sets of cancelled jobs.
+    /// The sets of cancelled jobs, and those that say whether a group tracks its jobs.
     pub(super) marks: Vec<Key>,
     /// Other namespaces, whose keys are left out.
     pub(super) namespaces: Namespaces,
@@ -80,7 +80,11 @@ impl Inventory {
             // Only the current lease keys then show that a queue has a consumer.
             drain.forget_keys();
         }
-        let marks = sets.iter().filter(|set| key::is_cancel_marks(set)).map(|set| set.as_str().into()).collect();
+        let marks = sets
+            .iter()
+            .filter(|set| key::is_cancel_marks(set) || key::is_tracking(set))
+            .map(|set| set.as_str().into())
+            .collect();
         let cost = u64::from(pages) + (streams.len() + sets.len() + lists.len()) as u64;
         Ok(Self { topics, queues, marks, namespaces, records, cost })
     }

@@ -2,13 +2,15 @@
 -- settled. Needs lib/namespace.lua, lib/memory.lua, lib/padded.lua and lib/run.lua.
 -- KEYS: partition 0, the topic's meta key.
 -- ARGV: topic, group, id; within how many ms a retry must be due to be found, 0, or 'all' before a cancellation; the
--- step and the position at which to continue, 0 and '' at first.
+-- step and the position at which to continue, 0 and '' at first; how much backlog to read: 'none', 'near' or 'all'.
 -- Reply: {the next step or -1, its position, time, record, its run field, endings, 1 if the id has a cancel mark, how
--- long the id counts as handled or -1 if it is locked or 0, 1 if draining, {{place, run, due in, 1 if replayed}...}}.
+-- long the id counts as handled or -1 if it is locked or 0, 1 if draining, {{place, run, due in, 1 if replayed}...},
+-- whether the group tracks its jobs: 'on', 'off' or '', the time of the last entry that the group has read}.
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
 local topic, group, id, horizon = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
-local copies, budget, full = {}, 2000, nil
+local has_name, backlog = is_reusable(id), ARGV[7]
+local copies, budget, read_ms, full = {}, 2000, 0, nil
 local function key(kind, rest) return NAMESPACE .. 'streaming:mq:' .. kind .. ':' .. topic .. rest end
 local function text(reply) return type(reply) == 'string' and reply or '' end
 local function is_before(a, b) return padded(a) < padded(b) end
@@ -45,16 +47,39 @@ local function extend(index, lists, oldest, last)
   end
 end
 
+-- A UUIDv7 begins with its send time. Returns the id of its entry, if that is among the first 16 since then.
+local function near_send(stream)
+  local sent = tonumber(string.sub(id, 1, 8), 16) * 65536 + tonumber(string.sub(id, 10, 13), 16)
+  for _, ahead_ms in ipairs({ 0, 10, 100 }) do -- of the producer's clock
+    local from = whole(math.max(0, sent - ahead_ms)) .. '-0'
+    for _ = 1, 16 do
+      local entry = budget > 0 and redis.call('XRANGE', stream, from, '+', 'COUNT', 1)[1]
+      if not entry then break end
+      if job_of(entry[2], stream, entry[1]) == id then return entry[1] end
+      for _, value in ipairs(entry[2]) do budget = budget - #value / 2048 end
+      from, budget = '(' .. entry[1], budget - 1
+    end
+  end
+end
+
 -- Returns the position at which to continue, or nil at the end of the stream.
 local function search_stream(stream, index, position)
-  if (tonumber(redis.pcall('XLEN', stream)) or 0) == 0 then return nil end
+  local is_empty = (tonumber(redis.pcall('XLEN', stream)) or 0) == 0
+  if is_empty and (horizon == 0 or redis.call('TYPE', stream).ok ~= 'stream') then return nil end
   local oldest, read = positions(stream)
+  read_ms = math.max(read_ms, math.min(tonumber(string.match(read, '%d+')), now))
   local function examine(entry_id)
     local is_read = not is_before(read, entry_id)
     local pending = is_read and redis.call('XPENDING', stream, group, entry_id, entry_id, 1)[1]
     local entry = (pending or not is_read) and redis.call('XRANGE', stream, entry_id, entry_id)[1]
     local place = pending and pending[2] ~= '@waiting' and 'pending' or 'unread'
     if entry then add(place, now, job_of(entry[2], stream, entry_id)) end
+  end
+  -- An index is cheaper than a guess, and is extended by the search that follows.
+  if backlog == 'near' then
+    local entry_id = redis.call('EXISTS', index) == 0 and near_send(stream)
+    if entry_id then examine(entry_id) end
+    return nil
   end
   local known = redis.pcall('HMGET', index, '@from', '@to', string.sub(id, -3))
   if known[2] and full == nil then full = is_full() end -- before the first write
@@ -78,7 +103,7 @@ local function search_stream(stream, index, position)
         if entry[2][k] == 'id' then of = string.lower(entry[2][k + 1]) end
       end
       if of == id then found[#found + 1] = entry[1] end
-      if (is_reusable(of) or string.find(index, ':retry$')) and string.find(of, UUID) then
+      if (is_reusable(of) == has_name or string.find(index, ':retry$')) and string.find(of, UUID) then
         local slot = string.sub(of, -3)
         if not by_slot[slot] then by_slot[slot] = { slot = slot }; lists[#lists + 1] = by_slot[slot] end
         table.insert(by_slot[slot], string.sub(of, -9, -4) .. ':' .. entry[1] .. ';')
@@ -136,9 +161,11 @@ while step < steps and budget > 0 do
   local index = key('topic', ':index:' .. group .. ':' .. partition)
   if step % 3 == 2 then
     stopped_at = search_stream(stream .. ':retry:' .. group, index .. ':retry', position)
-  elseif is_reusable(id) and step % 3 == 0 then
+  elseif backlog ~= 'none' and step % 3 == 0 then
+    -- Older releases extend the first index, and only with names.
+    if not has_name then index = index .. ':unnamed' end
     stopped_at = search_stream(partition == 0 and KEYS[1] or stream, index, position)
-  elseif is_reusable(id) and horizon ~= 0 then
+  elseif backlog == 'all' and horizon ~= 0 then
     stopped_at = search_retries(key('retry', ':' .. group .. ':' .. partition), position)
   end
   step, position = stopped_at and step or step + 1, stopped_at or ''
@@ -148,7 +175,10 @@ local record, marks = redis.call('HMGET', key('job', ':' .. id), group, group ..
 local has_mark = redis.call('ZSCORE', marks, id) or redis.call('ZSCORE', marks, id .. ':' .. group)
 local once = key('once', ':' .. group .. ':' .. id)
 local holder, endings = redis.pcall('GET', once), redis.pcall('HMGET', key('job', ':ended'), id, id .. ':' .. group)
+local function tracking(member)
+  return (tonumber(redis.pcall('ZSCORE', key('topic', ':tracking:' .. group), member)) or 0) > now and member
+end
 return { step < steps and step or -1, position, now, text(record[1]), text(record[2]),
   { text(endings[1]), text(endings[2]) }, has_mark and 1 or 0,
   holder == '' and redis.call('PTTL', once) or holder and -1 or 0,
-  redis.call('EXISTS', NAMESPACE .. 'streaming:mq:draining'), copies }
+  redis.call('EXISTS', NAMESPACE .. 'streaming:mq:draining'), copies, tracking('on') or tracking('off') or '', read_ms }

@@ -1,13 +1,14 @@
 //! Cancelling the runs of a job. `scripts/lib/marks.lua` reads the marks.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::TrackedState;
 use super::life_cycle::{Dedupe, Place};
-use super::search::{Retries, Subject};
+use super::search::{Depth, Subject};
+use super::tracking::Tracking;
 use crate::diagnostic::Diagnostic;
 use crate::driver::Topic;
 use crate::driver::admin::{Access, Admin, Broker, Scope, check, lua, parse, word};
@@ -32,7 +33,8 @@ pub enum Cancellation {
     Marked,
     /// The job was still scheduled, and has been deleted.
     Removed,
-    /// The job is marked, but its running consumers do not track jobs and will run it.
+    /// The job is marked, but may still run: in each of its groups, the running consumers do not track jobs, or none is
+    /// running and none has tracked jobs within the last 30 days.
     Untracked,
     /// The job has ended in another way. Nothing was changed.
     Finished,
@@ -46,7 +48,8 @@ struct Open {
     runs: BTreeSet<Run>,
     longest_wait_ms: u64,
     is_scheduled: bool,
-    groups: BTreeSet<String>,
+    /// The groups of the runs, each with what the brokers have stored about its tracking.
+    groups: BTreeMap<String, Tracking>,
     locks: Vec<Key>,
     /// The result if there are no runs. `None` if no group knows the job.
     otherwise: Option<Cancellation>,
@@ -58,7 +61,7 @@ impl Topic {
     ///
     /// Once this has succeeded, no tracking consumer passes the check before a start, and a running handler is
     /// [cancelled](crate::driver::Job::cancelled) within about a second. Its effects so far remain. Consumers that do not
-    /// track still run the job; the warning `cancel_untracked` names each group that has no tracking consumer.
+    /// track still run the job; the warning `cancel_untracked` names each group that is not known to track.
     ///
     /// The cancellation covers the [runs](TrackedState#runs) that exist, until seven days after they are due. A later send
     /// of the same [unique name](crate::topic::Message::unique) and a replay run as usual. If the job has ended, nothing
@@ -128,15 +131,29 @@ impl Admin {
             let covered = if open.runs.contains(&Run::FIRST) { Ok(()) } else { covered };
             return covered.map(|()| Cancellation::Removed);
         }
-        let untracked = &open.groups - &scope.tracking(topic).await?;
-        for group in &untracked {
-            let message =
-                format!("no running consumer of group {group} of {topic} tracks jobs, so job {id} may still run there");
-            let remedy = "only consumers with `track` or `--track` skip a cancelled job";
-            self.client.report(Diagnostic::warning("cancel_untracked", message).with_remedy(remedy));
+        let mut is_ignored = !open.groups.is_empty();
+        for (group, stored) in &open.groups {
+            is_ignored &= self.note_untracked(&mut scope, Subject { topic, group, id }, *stored).await?;
         }
-        let is_ignored = !untracked.is_empty() && open.groups.is_subset(&scope.ignoring(topic).await?);
         covered.map(|()| if is_ignored { Cancellation::Untracked } else { Cancellation::Marked })
+    }
+
+    /// Warns unless a group is known to track. Returns whether it exists and does not, and stores that for lookups.
+    async fn note_untracked(&self, scope: &mut Scope, job: Subject<'_>, stored: Tracking) -> Result<bool, Error> {
+        let (Subject { topic, group, id }, tracking) = (job, scope.tracking(job, stored).await?);
+        if tracking == Tracking::On {
+            return Ok(false);
+        }
+        let message =
+            format!("no running consumer of group {group} of {topic} tracks jobs, so job {id} may still run there");
+        let remedy = "only consumers with `track` or `--track` skip a cancelled job";
+        self.client.report(Diagnostic::warning("cancel_untracked", message).with_remedy(remedy));
+        let exists = tracking == Tracking::Off || scope.groups_or(None, topic, id).await?.contains(group);
+        if exists {
+            let call = &EXPIRING.call(&[key::tracking(topic, group)], [word("off"), word(MARK_MS)]);
+            scope.each(|broker| async move { broker.read(call.command(false), parse::any).await }).await?;
+        }
+        Ok(exists)
     }
 }
 
@@ -145,14 +162,14 @@ impl Scope {
         let (groups, mut open) = (self.groups_or(only, topic, id).await?, Open::default());
         // A group that does not exist has read nothing, like the first one that will.
         for group in groups.iter().map(String::as_str).chain(groups.is_empty().then_some("")) {
-            let evidence = self.search(Subject { topic, group, id }, Retries::All).await?;
+            let evidence = self.search(Subject { topic, group, id }, Depth::Cancellation).await?;
             open.is_scheduled |= evidence.messages.iter().any(|message| message.place == Place::Scheduled);
             open.locks
                 .extend((is_reusable(id) && evidence.dedupe == Dedupe::Locked).then(|| key::once(topic, group, id)));
             for (run, wait_ms) in evidence.open_runs() {
                 open.runs.insert(run);
                 open.longest_wait_ms = open.longest_wait_ms.max(wait_ms);
-                open.groups.extend(groups.get(group).cloned());
+                open.groups.extend(groups.get(group).map(|group| (group.clone(), evidence.tracking)));
             }
             open.otherwise = match evidence.latest(group).status.state {
                 TrackedState::Cancelled => Some(Cancellation::Marked),

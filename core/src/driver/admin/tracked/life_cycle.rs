@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::JobStatus;
 use super::TrackedState::{self, *};
+use super::tracking::Tracking;
 use crate::topic::run::Run;
 
 /// A running job is stalled if its record is this old. Consumers write it every second.
@@ -30,6 +31,9 @@ pub(super) struct Evidence {
     /// Those of [`runs`](Self::runs) that a mark covers.
     pub(super) cancelled: BTreeSet<Run>,
     pub(super) is_draining: bool,
+    pub(super) tracking: Tracking,
+    /// When the newest entry that the group has read was stored.
+    pub(super) read_ms: u64,
     /// How many brokers have answered.
     pub(super) brokers: usize,
 }
@@ -79,6 +83,8 @@ pub(super) struct Latest {
     pub(super) run: Run,
     /// When the record was written that the status is from.
     pub(super) written_ms: Option<u64>,
+    /// The run is cancelled only by its mark, which no consumer has obeyed yet.
+    pub(super) is_presumed: bool,
 }
 
 impl Record {
@@ -150,6 +156,25 @@ impl Evidence {
         (self.now_ms, self.dedupe) = (self.now_ms.max(other.now_ms), self.dedupe.max(other.dedupe));
         self.has_mark |= other.has_mark;
         self.is_draining |= other.is_draining;
+        (self.tracking, self.read_ms) = (self.tracking.max(other.tracking), self.read_ms.max(other.read_ms));
+    }
+
+    /// Whether the state depends on a message that was not found.
+    pub(super) fn lacks_message(&self) -> bool {
+        self.latest("").status.state == Unknown || self.lacks_cancelled_message()
+    }
+
+    /// Whether a mark covers the latest run, but the message that a consumer would skip was not found.
+    pub(super) fn lacks_cancelled_message(&self) -> bool {
+        let latest = self.latest("");
+        latest.is_presumed && self.messages.iter().all(|message| message.run < latest.run)
+    }
+
+    /// Makes the job unknown.
+    pub(super) fn discard(&mut self) {
+        self.records.clear();
+        self.messages.clear();
+        self.cancelled.clear();
     }
 
     /// Whether a broker has gone since the latest record, so that it can have taken a later send of the name.
@@ -190,10 +215,11 @@ impl Evidence {
             }
             (None, None) => (JobStatus::new(group, Unknown), self.unseen_run(), None),
         };
+        let was_open = !status.state.is_final();
         if self.is_skipped(status.state, run) {
             (status.state, status.error) = (Cancelled, None);
         }
-        Latest { status, run, written_ms }
+        Latest { is_presumed: was_open && status.state == Cancelled, status, run, written_ms }
     }
 
     /// The runs that a cancellation covers, each with how long it may wait until it is due.

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::life_cycle::{Dedupe, Evidence, Place, Record, Unsettled};
+use super::tracking::Tracking;
 use crate::driver::admin::scope::refusal;
 use crate::driver::admin::{Broker, Scope, parse, word};
 use crate::driver::client::Error;
@@ -30,27 +31,34 @@ pub(super) struct Subject<'a> {
     pub(super) id: MessageId,
 }
 
-/// Which of the group's waiting retries a search reads. They have no index, and most have a record.
-#[derive(Clone, Copy)]
-pub(super) enum Retries {
-    None,
-    /// Those that are due within five minutes, which include the sends that deduplication has postponed.
-    Near,
-    All,
+/// How much a search reads. Waiting retries have no index, and most have a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    /// Records, scheduled messages and due retries. For a name also the partitions, which can hold a later run.
+    Usual,
+    /// For a job without a name, the few entries of each partition that were stored at about the time in its id.
+    NearSend,
+    /// The partitions for any job.
+    Backlog,
+    /// Also the retries that are due within five minutes, which include the sends that deduplication has postponed.
+    NearRetries,
+    AllRetries,
+    /// Every run that needs a cancel mark of its own.
+    Cancellation,
 }
 
 /// Where a search continues: a step, and the position within it.
 type Cursor = (u64, Bytes);
 
 impl Scope {
-    pub(super) async fn search(&mut self, job: Subject<'_>, retries: Retries) -> Result<Evidence, Error> {
+    pub(super) async fn search(&mut self, job: Subject<'_>, depth: Depth) -> Result<Evidence, Error> {
         let mut evidence = Evidence { is_reusable: is_reusable(job.id), ..Evidence::default() };
-        if evidence.is_reusable {
+        if evidence.is_reusable || matches!(depth, Depth::Backlog | Depth::AllRetries) {
             self.await_resends().await?;
         }
         // A drain can move a message between the replies of two brokers, but not twice.
         for _ in 0..2 {
-            self.each(|broker| broker.search(job, retries)).await?.into_iter().for_each(|found| evidence.merge(found));
+            self.each(|broker| broker.search(job, depth)).await?.into_iter().for_each(|found| evidence.merge(found));
             if !evidence.is_draining {
                 break;
             }
@@ -60,11 +68,14 @@ impl Scope {
             let kept = all.filter(|of| of.topic == job.topic && of.group == job.group).filter_map(|of| of.keep_ms);
             evidence.expire_endings(kept.max().unwrap_or(u64::MAX));
         }
+        if depth != Depth::Cancellation {
+            self.read_marks(job, &mut evidence).await?;
+        }
         Ok(Evidence { brokers: self.brokers().len(), ..evidence })
     }
 
     /// Fills in [`Evidence::cancelled`].
-    pub(super) async fn read_marks(&mut self, job: Subject<'_>, evidence: &mut Evidence) -> Result<(), Error> {
+    async fn read_marks(&mut self, job: Subject<'_>, evidence: &mut Evidence) -> Result<(), Error> {
         if evidence.has_mark {
             let runs: Vec<Run> = evidence.runs().into_iter().collect();
             let call = &find_cancelled(job.topic, job.group, runs.iter().map(|run| (job.id, *run)));
@@ -76,17 +87,22 @@ impl Scope {
 }
 
 impl Broker {
-    async fn search(self, job: Subject<'_>, retries: Retries) -> Result<Evidence, Error> {
+    async fn search(self, job: Subject<'_>, depth: Depth) -> Result<Evidence, Error> {
         let keys = [key::partition(job.topic, 0), key::meta(job.topic)];
-        let horizon = match retries {
-            Retries::None => "0",
-            Retries::Near => "300000",
-            Retries::All => "all",
+        let for_names = if is_reusable(job.id) { "all" } else { "none" };
+        let (horizon, backlog) = match depth {
+            Depth::Usual => (word(0), for_names),
+            Depth::NearSend => (word(0), "near"),
+            Depth::Backlog => (word(0), "all"),
+            Depth::NearRetries => (word(300_000), "all"),
+            Depth::AllRetries => (word(1u64 << 52), "all"),
+            Depth::Cancellation => (word("all"), for_names),
         };
         let (mut evidence, mut cursor) = (Evidence::default(), Some(Cursor::default()));
         // Each call reads up to 2,000 further entries, until the end of the backlog.
         while let Some((step, position)) = cursor {
-            let args = [word(job.topic), word(job.group), word(job.id), word(horizon), word(step), position];
+            let args =
+                [word(job.topic), word(job.group), word(job.id), horizon.clone(), word(step), position, word(backlog)];
             let found;
             (cursor, found) = self.call(&FIND_JOB.call(&keys, args), page).await?;
             evidence.records.clear();
@@ -106,7 +122,9 @@ impl Broker {
 
 fn page(reply: &Reply) -> Option<(Option<Cursor>, Evidence)> {
     let parts: Vec<View<'_>> = reply.view().items()?.collect();
-    let &[step, position, now, record, run, endings, has_mark, handled, is_draining, messages] = &parts[..] else {
+    let &[step, position, now, record, run, endings, has_mark, handled, is_draining, messages, tracking, read] =
+        &parts[..]
+    else {
         return None;
     };
     let now_ms = parse::unsigned(now)?;
@@ -121,6 +139,14 @@ fn page(reply: &Reply) -> Option<(Option<Cursor>, Evidence)> {
         },
         has_mark: has_mark.as_int()? == 1,
         is_draining: is_draining.as_int()? == 1,
+        tracking: match tracking.as_str()? {
+            // A consumer of an older release leaves only its records.
+            _ if !record.as_bytes()?.is_empty() => Tracking::On,
+            "on" => Tracking::On,
+            "off" => Tracking::Off,
+            _ => Tracking::Unknown,
+        },
+        read_ms: parse::unsigned(read)?,
         ..Evidence::default()
     };
     Some((u64::try_from(step.as_int()?).ok().zip(position.slice()), evidence))

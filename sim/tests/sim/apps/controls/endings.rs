@@ -214,7 +214,7 @@ fn a_cancelled_job_neither_dies_nor_expires() {
 fn cancelling_a_blocking_retry_frees_its_key() {
     let test = async |client: Client, group: Group, _| {
         let ids = fill(&client, "t", ["snooze", "x"].into_iter().map(|body| Message::new(body).key("k"))).await?;
-        assert_eq!(group.wait(ids[1], 30 * SECOND).await?.state, Unknown);
+        assert_eq!(group.wait(ids[1], 30 * SECOND).await?.state, Waiting);
         client.topic("t").cancel(ids[0]).await?;
         assert_eq!(group.wait(ids[1], 3 * SECOND).await?.state, Done);
         Ok(())

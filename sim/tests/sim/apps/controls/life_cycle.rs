@@ -239,7 +239,7 @@ impl<'a> User<'a> {
         if status.state == TrackedState::Dead {
             self.note_lost_replays().await;
         }
-        let is_true = status.is_partial || self.model(|model| model.is_true(status, self.has_name(), now_ms(self.env)));
+        let is_true = status.is_partial || self.model(|model| model.is_true(status, now_ms(self.env)));
         self.require(is_true, status, "the status is not true").await;
     }
 

@@ -138,9 +138,8 @@ impl Model {
     }
 
     /// Whether a status is one of the latest run.
-    pub(super) fn is_true(&self, status: &JobStatus, has_name: bool, now_ms: u64) -> bool {
-        let is_in_partition = status.state == Unknown && !has_name && self.runs.len() == 1;
-        self.runs.last().unwrap().can_show(if is_in_partition { Waiting } else { status.state }, status, now_ms)
+    pub(super) fn is_true(&self, status: &JobStatus, now_ms: u64) -> bool {
+        self.runs.last().unwrap().can_show(status.state, status, now_ms)
     }
 
     /// Whether the latest run has an expiry, and the status would be true without that run.

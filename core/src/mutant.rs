@@ -261,6 +261,7 @@ mutants! {
     OneRecordBroker, "one-record-broker", "limits, ticks and cancel marks are checked on one broker instead of two";
     TenantsShareQueue, "tenants-share-queue", "all tenants wait in one queue";
     PutBackOvertaken, "put-back-overtaken", "a message that waits for a limit is overtaken by the next of its key";
+    ClaimKeepsTurn, "claim-keeps-turn", "a backlog is claimed to its end before other streams get credit";
     PriorityIgnored, "priority-ignored", "a strict pool gives a limit's grants to its members in turn";
     TenantPermitsLocal, "tenant-permits-local", "each worker counts a tenant's running jobs by itself";
     OtherViewsIgnored, "other-views-ignored", "a limit is checked only on the pair of this worker's brokers";

@@ -4,10 +4,13 @@
 //! page by page, within the free credit. The script decides by the server's idle times and delivery counts, and
 //! dead-letters entries that have reached the delivery limit before any handler sees them.
 
+mod rounds;
+
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+pub(super) use self::rounds::Round;
 use super::deliver::Via;
 use super::exclusive::Ownership;
 use super::reader::Reader;
@@ -54,6 +57,8 @@ pub(super) struct Job {
     refused: bool,
     /// The partition was lost while a page was outstanding, so the reply is ignored.
     void: bool,
+    /// The job has had its page of this [round](rounds).
+    is_resting: bool,
 }
 
 /// The consumer name that makes the script claim from all consumers.
@@ -76,6 +81,7 @@ impl Job {
             halted: false,
             refused: false,
             void: false,
+            is_resting: false,
         }
     }
 
@@ -304,7 +310,7 @@ impl Consumer {
         // Own entries wait for an outstanding read. Otherwise its entries would be claimed too, and handled twice.
         let reading = reader.fetch.is_taking_entries() || reader.takes.is_running();
         let own = self.name.clone();
-        let can_go = |job: &Job| (!reading || !job.is_from(&own)) && !job.halted;
+        let can_go = |job: &Job| (!reading || !job.is_from(&own)) && !job.halted && !reader.claims.must_rest(job);
         let Some(next) = reader.claims.queued.iter().position(can_go) else { return };
         if reader.claims.queued.get(next).is_some_and(|job| !job.is_from(&own)) {
             self.prefetch.suspend();
@@ -466,14 +472,8 @@ impl Consumer {
                 let halted = !next.starts_with('(');
                 let refused = halted && !passed_over;
                 if reader.ownership(job.stream) == Ownership::Owned {
-                    reader.claims.queued.push_front(Job {
-                        cursor: next.into(),
-                        reserved: 0,
-                        suspects: 0,
-                        halted,
-                        refused,
-                        ..job
-                    });
+                    let job = Job { cursor: next.into(), reserved: 0, suspects: 0, halted, refused, ..job };
+                    self.continue_claim(at, job, cx);
                 }
             }
             _ => {

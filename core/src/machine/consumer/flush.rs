@@ -47,7 +47,7 @@ impl Consumer {
         if self.stop.is_some() {
             self.advance_stop(cx);
         } else if self.tenancy.is_none() {
-            self.allocate_credit(cx);
+            self.flush_reads(deliveries, cx);
         }
     }
 

@@ -108,6 +108,8 @@ struct Consumer {
     /// Claims skip the entries that have few attempts left; see [`Throttle`](crate::session::Throttle).
     leaves_last_retries: bool,
     shortage: shortage::Shortage,
+    /// `None` unless a backlog is being claimed.
+    round: Option<claim::Round>,
     /// The number of [suspects](claim::SUSPECT_FROM) in flight.
     suspects: u32,
     holder: suspects::Holder,
@@ -572,6 +574,7 @@ impl Consumer {
             prefetch: Prefetcher::default(),
             leaves_last_retries: false,
             shortage: shortage::Shortage::default(),
+            round: None,
             suspects: 0,
             holder: suspects::Holder::Nobody,
             dirty: flush::Dirty::default(),

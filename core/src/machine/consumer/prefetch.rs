@@ -76,7 +76,10 @@ impl Consumer {
 
     /// Whether there is too little credit for a blocking read on every stream. Tenant queues never have such reads.
     pub(super) fn is_scarce(&self) -> bool {
-        self.total_credit() < self.dirty.streams || self.shortage.is_lasting() || self.tenancy.is_some()
+        self.total_credit() < self.dirty.streams
+            || self.shortage.is_lasting()
+            || self.tenancy.is_some()
+            || self.round.is_some()
     }
 
     fn limit(&self, window: &Window) -> u32 {

@@ -297,7 +297,8 @@ impl Consumer {
         let free = self.free();
         // A member that has taken an entry passes its role on even with credit left, so that the work is spread.
         // Credit that is only reserved may return unused, and the member would then pop its own wake-up.
-        let is_busy = free == 0 && self.credit.reserved() == 0;
+        // During a round of claims, no member may ever be idle, but reads get their turn.
+        let is_busy = free == 0 && self.credit.reserved() == 0 && self.round.is_none();
         let is_served = |watch: &Watch| !watch.found.is_empty() || (is_busy && watch.has_work());
         if self.readers.get(at).is_some_and(|reader| is_served(&reader.fetch.watch)) {
             self.pass_on(at, cx);

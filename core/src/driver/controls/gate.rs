@@ -14,6 +14,7 @@ use super::admitted::{Admitted, UNSTARTED};
 use super::checks::{Checked, Checks};
 use super::final_records::FinalRecords;
 use super::io::{GateTag, Io, Tag};
+use super::missing_tenant::{self, MissingTenant};
 use super::pair::RecordBrokers;
 use super::presence::Presence;
 use super::screen::Screen;
@@ -56,6 +57,7 @@ pub(super) struct Gate {
     checks: Checks,
     admitted: Admitted,
     presence: Presence,
+    missing_tenant: MissingTenant,
     /// No message is offered until then, after a start check has failed.
     closed_until: Mono,
     /// When the last message that the gate has snoozed should be back.
@@ -86,6 +88,7 @@ impl Gate {
             checks: Checks::new(&source),
             admitted: Admitted::new(&source, &queue),
             presence: Presence::new(&source),
+            missing_tenant: MissingTenant::new(&source.settings),
             closed_until: Mono(0),
             snoozed_until: Mono(0),
             review_at: None,
@@ -122,6 +125,7 @@ impl Gate {
 
     pub(super) fn on_delivery(&mut self, delivery: Delivery, needs: Needs, engine: &Engine, now: Mono) {
         self.backlog.0 = engine.had_waited(delivery.delivery);
+        self.missing_tenant.on_delivery(delivery.entry(), |per| per.value(&delivery).is_empty(), now);
         let has_expired = self.source.settings.track.is_some() && engine.has_expired(&delivery, now);
         let message = self.queued.on_delivery(delivery, needs, now);
         if has_expired { self.expired.push(message) } else { self.waiting.push_back(message) }
@@ -236,6 +240,13 @@ impl Gate {
     pub(super) fn close(mut self, records: &mut FinalRecords, io: &mut Io<'_>) {
         self.admitted.abandon(records);
         self.presence.remove(io);
+        self.report_missing_tenant(false, Mono::NEVER, io);
+    }
+
+    fn report_missing_tenant(&mut self, has_backlog: bool, now: Mono, io: &mut Io<'_>) {
+        for per in self.missing_tenant.poll(has_backlog, now) {
+            io.report(missing_tenant::warning(&per, &self.source));
+        }
     }
 
     /// The first part of a pass: handles deadlines, and finds out what the gate can offer. `is_open` is about its limits.
@@ -346,6 +357,7 @@ impl Gate {
         self.has_waits = may_wait && io.engine.has_waiting_tenants(self.source.sub);
         let is_holding = self.waiting.len() + self.checks.len() > 0 || self.has_waits;
         self.source.signals.set_holding(is_holding || io.now.mono < self.snoozed_until);
+        self.report_missing_tenant(self.has_waits || (self.backlog.0 && self.running() > 0), io.now.mono, io);
         self.update_prefetch(self.running() + self.reserved, plan.ahead, io);
         self.waiting.len() > self.reserved
     }
@@ -375,6 +387,7 @@ impl Gate {
             self.screen.as_ref().and_then(Screen::deadline),
             self.admitted.deadline(),
             self.presence.deadline(),
+            self.missing_tenant.deadline(),
         ];
         own.into_iter().flatten()
     }

@@ -12,6 +12,7 @@ mod gate;
 mod gates;
 mod io;
 mod limit;
+mod missing_tenant;
 mod pair;
 mod pool;
 mod presence;

@@ -80,3 +80,7 @@ pub(crate) fn for_error(text: &str) -> &'static str {
         _ => "check the server's log and the user's ACL",
     }
 }
+
+/// For a group in which only some consumers are exclusive.
+pub(crate) const ORDER_MISMATCH: &str =
+    "give all consumers of the group the same order, and stop them all before you change it";

@@ -148,6 +148,8 @@ pub(crate) enum TopicTag {
     Scan(u16),
     /// The summary form of `XPENDING` on this stream, which shows entries that have no owner.
     Unowned(u16),
+    /// `HGET` of the time at which an exclusive consumer of the group last renewed its lease.
+    LeaseClock,
     /// `TYPE` on this stream.
     Type(u16),
     /// Trims this stream.

@@ -39,6 +39,7 @@ const CHECKS: [(&str, &[&str]); 16] = [
             "abandoned_group",
             "no_consumers",
             "group_paused",
+            "order_mismatch",
             "group_stalled",
             "group_behind",
             "group_throttled",

@@ -10,6 +10,7 @@ mod entry_ids;
 mod failures;
 mod finding;
 mod fleet;
+mod order;
 mod permissions;
 mod probes;
 mod progress;
@@ -158,7 +159,10 @@ impl Doctor {
             findings.extend(Subject { snapshot, topic, trends, failures, commands }.check());
         }
         findings.extend(snapshot.services.iter().filter_map(|(name, requests)| progress::service(name, requests)));
-        findings.extend(controls::check(&self.admin, snapshot, commands).await);
+        let mut brokers = self.admin.ready_in(&self.admin.client.fleet());
+        brokers.retain(|of| snapshot.brokers.iter().any(|state| state.id == of.info.id && state.state.was_read()));
+        findings.extend(order::check(&self.admin, &brokers, snapshot).await);
+        findings.extend(controls::check(&self.admin, brokers, snapshot, commands).await);
         (findings, self.unlisted) = finding::rank(findings);
         findings
     }

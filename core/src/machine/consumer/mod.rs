@@ -7,7 +7,7 @@
 //!
 //! | step | modules |
 //! | --- | --- |
-//! | attach to a broker | [`readers`], [`register`], [`streams`], [`group_state`], [`exclusive`] |
+//! | attach to a broker | [`readers`], [`register`], [`streams`], [`group_state`], [`exclusive`], [`mismatch`] |
 //! | decide what to send | [`flush`], [`credit`], [`prefetch`], [`shortage`], [`throttle`], [`agenda`] |
 //! | share the work in a large group | [`crowd`], [`wake`] |
 //! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`suspects`], [`released`], [`bucket`], [`tenants`], [`replies`] |
@@ -33,6 +33,7 @@ mod fetch;
 mod flush;
 mod group_state;
 mod job_name;
+mod mismatch;
 mod order;
 mod outbox;
 mod prefetch;

@@ -5,6 +5,7 @@ use super::claim::Claims;
 use super::crowd::Crowd;
 use super::exclusive::Leases;
 use super::fetch::Fetch;
+use super::mismatch::Mismatch;
 use super::outbox::Outbox;
 use super::register::Registration;
 use super::released::Marks;
@@ -40,6 +41,7 @@ pub(super) struct Reader {
     pub(super) marks: Marks,
     pub(super) buckets: Buckets,
     pub(super) scan: Scan,
+    pub(super) mismatch: Mismatch,
     /// The number of messages in flight that came from this store.
     pub(super) held: u32,
     pub(super) outbox: Outbox,
@@ -66,6 +68,7 @@ impl Reader {
             marks: Marks::default(),
             buckets: Buckets::default(),
             scan: Scan::default(),
+            mismatch: Mismatch::default(),
             held: 0,
             outbox: Outbox::default(),
             trim: Trim::default(),
@@ -79,6 +82,7 @@ impl Reader {
         self.registration.on_broker_unready();
         self.claims.cancel_queued();
         self.takes.on_broker_unready();
+        self.mismatch.on_broker_unready();
         self.disconnect_lease(now);
     }
 

@@ -35,7 +35,11 @@ impl Consumer {
             TopicTag::Ack => self.on_acked(at, reply, cx),
             TopicTag::LeasedAcks(batches) => self.on_leased_acks(at, batches, reply, cx),
             TopicTag::Renew => self.on_renewed(at, reply, cx),
-            TopicTag::Scan(stream) => self.on_scanned(at, stream, reply, deliveries, cx),
+            TopicTag::Scan(stream) => {
+                self.on_scanned(at, stream, reply, deliveries, cx);
+                self.find_mismatch(at, stream, reply, cx);
+            }
+            TopicTag::LeaseClock => self.on_lease_clock(at, reply, cx),
             TopicTag::Unowned(stream) => self.on_pending_counted(at, stream, reply, cx),
             TopicTag::Type(stream) => self.on_type(at, stream, reply, cx),
             TopicTag::Trim(stream) => self.on_trimmed(at, stream, reply, cx),
@@ -96,6 +100,7 @@ impl Consumer {
             TopicTag::Kill => self.on_killed(at, false, cx),
             TopicTag::Reap
             | TopicTag::Unowned(_)
+            | TopicTag::LeaseClock
             | TopicTag::Enlist
             | TopicTag::PassOn
             | TopicTag::Turn

@@ -53,6 +53,10 @@ impl Scan {
         self.fetched += entries as u64;
     }
 
+    pub(super) fn fetched(&self) -> u64 {
+        self.fetched
+    }
+
     /// Records that a command was answered, or that its reply was lost.
     pub(super) fn on_command_ended(&mut self) {
         self.outstanding = self.outstanding.saturating_sub(1);
@@ -237,7 +241,7 @@ impl Consumer {
 }
 
 /// Parses the name, pending count and idle time of one consumer, in RESP2 or RESP3 and from any server version.
-fn read_consumer(view: View<'_>) -> Option<(&str, i64, i64)> {
+pub(super) fn read_consumer(view: View<'_>) -> Option<(&str, i64, i64)> {
     let mut name = None;
     let mut pending = None;
     let mut idle = None;

@@ -27,9 +27,12 @@ struct Schedule {
     next_in_ms: Option<i64>,
 }
 
-pub(super) async fn check(admin: &Admin, snapshot: &Snapshot, commands: &Commands) -> Vec<Finding> {
-    let mut brokers = admin.ready_in(&admin.client.fleet());
-    brokers.retain(|broker| snapshot.brokers.iter().any(|state| state.id == broker.info.id && state.state.was_read()));
+pub(super) async fn check(
+    admin: &Admin,
+    brokers: Vec<Broker>,
+    snapshot: &Snapshot,
+    commands: &Commands,
+) -> Vec<Finding> {
     let read = async |broker: Broker| {
         let both = async { Ok::<_, Error>((schedules(&broker).await?, broker.registrations().await?)) };
         // A broker that is frozen or denies the keys has its own finding, and the other of each pair has the records.

@@ -7,6 +7,7 @@ mod limits;
 mod pools;
 mod records;
 mod recurring;
+mod settings;
 mod tracking;
 
 use std::sync::{Arc, Mutex};

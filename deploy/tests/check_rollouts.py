@@ -10,7 +10,9 @@ from support import ROOT, wait_for
 
 # The first release with a chart. Its StatefulSet has the policy Parallel.
 RELEASED = "2210e824"
-LATEST_RELEASE = "3b8c82b7"
+# The last release whose image has the tag 0.1.0, and ignores FLOTA_BOOTSTRAP.
+BEFORE_BOOTSTRAP = "3b8c82b7"
+LATEST_RELEASE = "5237f8d0"
 NEW_POD = {"resources": {"limits": {"memory": "2Gi"}}}
 OWN_SECRETS = {"auth": {"existingSecret": "mine"}, "signing": {"existingSecret": "mine"}}
 
@@ -144,7 +146,7 @@ class RolloutTest(ChartTestCase):
     def test_a_fleet_gains_its_bootstrap_address_with_a_new_image_or_by_request(self):
         pinned, new = {"image": {"tag": "0.1.0"}}, {"image": {"tag": "next"}}
         own = {"extraEnv": [{"name": "FLOTA_BOOTSTRAP", "value": "mine"}]}
-        self.install(pinned, self.extract_chart(LATEST_RELEASE))
+        self.install(pinned, self.extract_chart(BEFORE_BOOTSTRAP))
         service = f"flota.{self.namespace}.svc:6379"
         for values, expected in [(pinned, []), (new, [service]), (new, [service]), (new | own, ["mine"])]:
             notes = self.upgrade(values)
@@ -152,8 +154,9 @@ class RolloutTest(ChartTestCase):
             self.assertEqual([it["value"] for it in env if it["name"] == "FLOTA_BOOTSTRAP"], expected)
             self.assertEqual("name: FLOTA_BOOTSTRAP" in notes, bool(expected), notes)
 
-    def test_a_pinned_image_of_the_latest_release_keeps_its_pods(self):
-        self.install({"image": {"tag": "0.1.0"}, "autoscaling": {"enabled": True}}, self.extract_chart(LATEST_RELEASE))
+    def test_a_pinned_image_without_bootstrapping_keeps_its_pods(self):
+        values = {"image": {"tag": "0.1.0"}, "autoscaling": {"enabled": True}}
+        self.install(values, self.extract_chart(BEFORE_BOOTSTRAP))
         before = self.get("statefulset/flota")["spec"]["template"]
         for flag in ("--reuse-values", "--reset-then-reuse-values"):
             self.assertRegex(self.upgrade({}, flag), "(?s)cannot check that a scale-in fits.*does not shrink")

@@ -73,12 +73,11 @@ class RestartTest(PodTestCase):
         released = self.share(NODE / "released/deploy/helm/flota")
         self.install({"image": {"tag": "released"}, "dashboard": {"enabled": True}}, chart=released)
         self.wait_for_rollout()
-        # Released services have no FLOTA_BOOTSTRAP, and only one process in a pod can listen for announcements.
-        load = Load(self, tag="released", env={"FLOTA_DISCOVER": None, "FLOTA_BROKERS": "flota"}).start()
+        load = Load(self, tag="released").start()
         load.add_backlog(10_000)
 
         uid = self.get("pod/flota-1")["metadata"]["uid"]
-        self.assertIn("cannot check that a scale-in fits", self.upgrade({"replicaCount": 2}))
+        self.assertNotIn("cannot check that a scale-in fits", self.upgrade({"replicaCount": 2}))
         self.wait_for_rollout()
         self.assertEqual(self.get("pod/flota-1")["metadata"]["uid"], uid)
 

@@ -15,6 +15,8 @@ use crate::support::{Deadline, Folder, Redis, Running, broadcast_address, eventu
 const CURRENT: &str = env!("CARGO_BIN_EXE_flota");
 /// The only release without namespaces and list heartbeats. The path of a release's program contains its commit.
 const FIRST_RELEASE: &str = "8a26f97";
+/// The first release with job controls. It snoozes the jobs of a throttled tenant, and does not tell runs apart.
+const FIRST_WITH_CONTROLS: &str = "3b8c82b7";
 const BODIES: [&str; 3] = ["first", "größe ✓ \"\\\t", ""];
 
 #[test]
@@ -93,7 +95,7 @@ fn a_release_handles_the_messages_that_job_controls_leave() {
 #[test]
 fn the_jobs_that_a_release_has_snoozed_for_their_tenant_still_run() {
     for_each_release(|released| {
-        if !Command::new(released).args(["job", "--help"]).output().unwrap().status.success() {
+        if !released.contains(FIRST_WITH_CONTROLS) {
             return;
         }
         let server = Redis::start();
@@ -127,8 +129,9 @@ fn job_records_and_cancellations_work_between_the_builds() {
             };
             let cancelled = [send("a", "unwanted"), send("b", "unwanted --delay 1")];
             cancelled.iter().for_each(|id| drop(operator.run(&format!("job cancel t{roles} -g g"), &[id])));
-            // Only this build knows runs, so its operators and workers can use a cancelled name again.
-            let wanted = send(if roles >= 6 { "a" } else { "c" }, "wanted --delay 1");
+            // Operators and workers that know runs can use a cancelled name again.
+            let wanted =
+                send(if roles >= 6 || !released.contains(FIRST_WITH_CONTROLS) { "a" } else { "c" }, "wanted --delay 1");
             let running = worker.start(&format!("consume t{roles} -g g --track 1h --exec cat"), &[]);
             eventually(|| new.run(&format!("job show t{roles} -g g"), &[&wanted]), |job| job[0]["result"] == "wanted");
             for reader in [&old, &new] {
@@ -141,6 +144,21 @@ fn job_records_and_cancellations_work_between_the_builds() {
             running.signal("TERM");
             assert!(!running.ended().text().contains("unwanted"), "{roles}");
         }
+    });
+}
+
+#[test]
+fn a_job_is_waiting_while_a_tracking_worker_of_a_release_runs() {
+    for_each_release(|released| {
+        if !Command::new(released).args(["job", "--help"]).output().unwrap().status.success() {
+            return;
+        }
+        let server = Redis::start();
+        let [old, new] = [released, CURRENT].map(|program| Cli::new(program, &server.address(), Some("shop")));
+        let ids = [(); 2].map(|()| old.run("send t x --print-ids", &[])[0]["id"].as_str().unwrap().to_string());
+        let _worker =
+            old.start("consume t -g g --track 1h --in-flight 1 --exec", &["while echo >&2; do sleep 1; done"]);
+        eventually(|| new.run("job show t -g g", &[&ids[1]]), |job| job[0]["state"] == "waiting");
     });
 }
 

@@ -388,6 +388,11 @@ impl Sub {
         self.max_deliveries.saturating_sub(2).max(2)..=self.max_deliveries
     }
 
+    /// Whether a new retry entry has no attempt left. A drain writes one for a last attempt whose consumer has crashed.
+    pub(crate) fn has_no_attempt_for(&self, attempt: u32, deliveries: u32) -> bool {
+        attempt > 1 && deliveries == 1 && self.is_last_attempt(attempt - 1)
+    }
+
     /// Whether a failure of this attempt makes its message a dead letter.
     pub(crate) fn is_last_attempt(&self, attempt: u32) -> bool {
         attempt >= self.max_deliveries

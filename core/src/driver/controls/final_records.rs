@@ -13,6 +13,7 @@ use super::io::{Io, Tag};
 use super::script::{Fault, Response};
 use super::tracking::{self, BATCH, Record};
 use crate::id::BrokerId;
+use crate::op::Verdict;
 use crate::output::Delivery;
 use crate::sync::Arc;
 use crate::time::Mono;
@@ -75,6 +76,14 @@ impl FinalRecords {
         if let Some(record) = Record::of(source, delivery, "cancelled") {
             io.report(source.cancelled(record.id, "it is skipped"));
             self.push(record);
+        }
+    }
+
+    /// Dead-letters and records a job that has arrived without an attempt left.
+    pub(super) fn dead_letter(&mut self, source: &Arc<Source>, delivery: &Delivery, io: &mut Io<'_>) {
+        if io.engine.settle(io.now, delivery.delivery, Verdict::Reject { reason: "deliveries".into() }, false).is_ok() {
+            let (attempt, text) = (delivery.attempt - 1, "the delivery limit was reached".into());
+            self.queued.extend(Record::of(source, delivery, "dead").map(|of| Record { attempt, text, ..of }));
         }
     }
 

@@ -50,6 +50,8 @@ pub(super) struct Gate {
     offered: (usize, usize),
     /// The expired messages, until the next pass.
     expired: Vec<Waiting>,
+    /// The messages without an attempt left, until the next pass.
+    exhausted: Vec<Delivery>,
     /// `None` unless the group has both tracking and a rate.
     screen: Option<Screen>,
     /// The messages between the admission and the start check.
@@ -83,6 +85,7 @@ impl Gate {
             reserved: 0,
             offered: (0, 0),
             expired: Vec::new(),
+            exhausted: Vec::new(),
             screen: (has_rate && source.settings.track.is_some()).then(Screen::default),
             cleared: Vec::new(),
             checks: Checks::new(&source),
@@ -124,6 +127,9 @@ impl Gate {
     }
 
     pub(super) fn on_delivery(&mut self, delivery: Delivery, needs: Needs, engine: &Engine, now: Mono) {
+        if self.source.spec.has_no_attempt_for(delivery.attempt, delivery.deliveries) {
+            return self.exhausted.push(delivery);
+        }
         self.backlog.0 = engine.had_waited(delivery.delivery);
         self.missing_tenant.on_delivery(delivery.entry(), |per| per.value(&delivery).is_empty(), now);
         let has_expired = self.source.settings.track.is_some() && engine.has_expired(&delivery, now);
@@ -325,6 +331,7 @@ impl Gate {
         if !self.cleared.is_empty() {
             self.backlog.1 = if self.backlog.0 && has_pool { io.now.mono + NEXT_READ } else { Mono(0) };
         }
+        self.exhausted.drain(..).for_each(|delivery| records.dead_letter(&self.source, &delivery, io));
         if !self.expired.is_empty() {
             let expired = self.expired.iter().filter_map(|of| Record::of(&self.source, &of.delivery, "expired"));
             expired.for_each(|record| records.push(record));

@@ -7,8 +7,10 @@ use super::exclusive::Ownership;
 use super::streams::{is_retry_stream, partition_of};
 use super::{Charge, Consumer, Deliveries, Held, JobName, Location};
 use crate::effect::Cx;
+use crate::id::DeliveryId;
 use crate::key::is_adopted;
 use crate::mutant::Mutant;
+use crate::op::Verdict;
 use crate::output::{Delivery, Event, Warning};
 use crate::reply::Entries;
 use crate::topic::expires::has_expired;
@@ -149,6 +151,9 @@ impl Consumer {
         if let Some(why) = message.batch.body_fault(index as usize, message.writer()) {
             return self.reject_unreadable(delivery, why, deliveries, cx);
         }
+        if self.spec.has_no_attempt_for(attempt, count) && self.reject_exhausted(delivery, deliveries, cx) {
+            return;
+        }
         cx.stats.delivered += 1;
         let location = match self.hold_back(&message, at, stream, cx) {
             true => Location::Deduplicating,
@@ -159,6 +164,17 @@ impl Consumer {
         {
             held.location = location;
         }
+    }
+
+    /// Dead-letters a message without running it. Returns `false` if that is left to the driver, which also records it.
+    #[cold]
+    fn reject_exhausted(&mut self, id: DeliveryId, deliveries: &mut Deliveries, cx: &mut Cx<'_>) -> bool {
+        if let Some(held) = deliveries.get_mut(id) {
+            held.attempt -= 1;
+        }
+        let Some(held) = self.tracks_for.is_none().then(|| deliveries.remove(id)).flatten() else { return false };
+        self.settle(id, &held, Verdict::Reject { reason: "deliveries".into() }, false, cx);
+        true
     }
 }
 

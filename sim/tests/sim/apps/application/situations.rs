@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use flota_core::driver::app::{Client, Group, HandlerResult, Job, Message, Order, Stopping, Verdict, Worker};
+use flota_core::driver::app::{
+    Client, Group, HandlerResult, Job, Message, Order, Stopping, TrackedState, Verdict, Worker,
+};
 use flota_core::op::Retry;
 use flota_sim::apps::{Apps, Env, check, test};
 use tokio::time::{Instant, sleep};
@@ -180,4 +182,31 @@ fn each_dead_letter_is_logged_or_counted() {
         Ok(())
     };
     Apps::new(0).service("worker", 1, worker).test(test).run().unwrap();
+}
+
+#[test]
+fn a_drain_gives_a_crashed_job_no_further_attempt() {
+    for is_tracked in [false, true] {
+        let (log, group) = (Log::default(), |client: &Client| client.topic("t").group("g").max_deliveries(1));
+        let runs = log.clone();
+        let worker = async move |client: Client, env: Env| {
+            let handler = async |job: Job| {
+                runs.add(job.attempt());
+                env.kill("worker", 0, 200 * SECOND);
+                std::future::pending::<()>().await
+            };
+            if is_tracked { group(&client).track(HOUR) } else { group(&client) }.run(&handler).await
+        };
+        let test = async move |client: Client, env: Env| {
+            let id = client.topic("t").send("x").await?.id;
+            env.start_broker(1);
+            sleep(10 * SECOND).await;
+            env.drain(0);
+            env.settle().await;
+            assert_eq!((log.lines().len(), env.dead_letters("t")[0].reason()), (1, Some("deliveries")));
+            assert!(!is_tracked || group(&client).status(id).await?.state == TrackedState::Dead);
+            Ok(())
+        };
+        Apps::new(0).spare_brokers(1).service("worker", 1, worker).test(test).run().unwrap();
+    }
 }

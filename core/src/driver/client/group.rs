@@ -74,7 +74,8 @@ use crate::sync::Arc;
 /// - A broken consumer pauses after each failure, and then tries one message. The pauses double from 100 ms to 30 s, or to
 ///   2 s for a server. A pause ends early when no other consumer has succeeded for about a second.
 /// - For up to a minute after another's success, it releases each message that is on one of its last three retries.
-/// - In an [exclusive](Self::partitioned) group, it pauses only for such a message, from 5 to 30 s, and gives up its partitions.
+/// - In an [exclusive](Self::partitioned) group, it pauses only for such a message, and only if several keys fail. It then
+///   gives up its partitions for 5 to 30 s.
 /// - If the group often has streaks of failures between successes, the streak that starts a pause grows to match.
 /// - A consumer that mostly succeeds says so with one `SET`, at most every 400 ms.
 #[derive(Clone, Debug)]

@@ -19,6 +19,7 @@ use crate::engine::Engine;
 use crate::id::{DeliveryId, OpId, SubId};
 use crate::key::Key;
 use crate::mutant::Mutant;
+use crate::name::fnv1a;
 use crate::op::{Mode, OpError, Outcome, Verdict};
 use crate::output::Delivery;
 use crate::session::Throttle;
@@ -44,6 +45,7 @@ struct Trouble {
     source: String,
     is_exclusive: bool,
     brake: Brake,
+    retried: RetriedKeys,
     mark: SuccessMark,
     mark_key: Key,
     /// The throttle that the engine has.
@@ -54,6 +56,21 @@ struct Trouble {
     report: Option<Report>,
     /// The handles that wait for the end of the pause.
     waiting: Vec<Ticket>,
+}
+
+/// The keys of the retries since the last success. The owner of a partition gets all failures of one bad key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RetriedKeys {
+    None,
+    One(u64),
+    Several,
+}
+
+impl RetriedKeys {
+    fn add(&mut self, key: Option<&[u8]>) {
+        let one = key.map(|key| Self::One(fnv1a(key)));
+        *self = one.filter(|one| [Self::None, *one].contains(self)).unwrap_or(Self::Several);
+    }
 }
 
 struct Report {
@@ -73,6 +90,7 @@ impl Troubles {
             source: source.describe(),
             is_exclusive: matches!(source, Source::Topic(spec) if spec.mode == Mode::Partitioned),
             brake: Brake::new(if let Source::Service(_) = source { LONGEST_PAUSE_OF_SERVICE } else { LONGEST_PAUSE }),
+            retried: RetriedKeys::None,
             mark: SuccessMark::default(),
             mark_key: source.success_key(),
             applied: Throttle::NONE,
@@ -110,6 +128,7 @@ impl Trouble {
         match decision {
             Decision::Verdict(Verdict::Done | Verdict::Answer(_)) => {
                 self.brake.on_success();
+                self.retried = RetriedKeys::None;
                 if slows {
                     self.mark.on_success();
                 }
@@ -191,12 +210,14 @@ impl Front {
     #[cold]
     pub(super) fn leaves_to_others(&mut self, engine: &mut Engine, now: Now, delivery: &Delivery) -> bool {
         let Some(trouble) = self.troubles.all.get_mut(&delivery.sub) else { return false };
+        trouble.retried.add(delivery.key());
         let is_late = engine.spec(delivery.sub).is_some_and(|spec| spec.last_retries().contains(&delivery.attempt));
         if !trouble.applied.leaves_last_retries || !is_late {
             return false;
         }
         if trouble.is_exclusive && !trouble.applied.gives_up_partitions {
-            if trouble.brake.streak().is_none() || engine.group_size(delivery.sub) < 2 {
+            let is_broken = trouble.brake.streak().is_some() && trouble.retried == RetriedKeys::Several;
+            if !is_broken || engine.group_size(delivery.sub) < 2 {
                 return false;
             }
             trouble.brake.hand_over(now.mono);

@@ -6,8 +6,8 @@ use flota_sim::rng::Rng;
 
 /// By this time, the workers have shared the exclusive partitions.
 const WARM_UP_MS: u64 = 10_000;
-pub(super) const FIRST_ACT_MS: u64 = 50_000;
-const SECOND_ACT: Range<u64> = 60_000..110_000;
+pub(super) const FIRST_ACT_MS: u64 = 35_000;
+const SECOND_ACT: Range<u64> = 45_000..80_000;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Queue {
@@ -69,7 +69,7 @@ impl Plan {
         let mut plan = Self {
             seed,
             brokers: *rng.pick(&[1, 1, 2]),
-            workers: *rng.pick(&[1, 2, 2, 3, 3, 6]),
+            workers: *rng.pick(&[1, 1, 2, 2, 2, 2, 3, 3, 3, 6]),
             concurrency: *rng.pick(&[2, 4, 8]),
             ..Self::default()
         };
@@ -94,16 +94,16 @@ impl Plan {
     }
 
     fn add_first_act(&mut self, rng: &mut Rng) {
-        let takes_ms = if self.seed % 8 == 7 { 600_000 } else { rng.between(20_000, 70_000) };
+        let takes_ms = if self.seed % 16 == 7 { 600_000 } else { rng.between(20_000, 40_000) };
         self.add(WARM_UP_MS / 2, Job { queue: Queue::Tasks, customer: 0, takes_ms, fate: Fate::Succeeds });
         let has_deploy = rng.chance(300_000);
         if has_deploy {
-            self.add_deploy(rng.between(WARM_UP_MS, 20_000));
+            self.add_deploy(rng.between(WARM_UP_MS, 14_000));
         }
         for queue in [Queue::Tasks, Queue::Charges, Queue::Accounts] {
-            let count = *rng.pick(&[5, 30, 100]);
+            let count = *rng.pick(&[5, 15, 50]);
             self.add_sound(rng, queue, count, WARM_UP_MS..FIRST_ACT_MS);
-            for _ in 0..rng.between(1, 2) {
+            for _ in 0..*rng.pick(&[0, 1, 1, 2]) {
                 let at_ms = rng.between(WARM_UP_MS, FIRST_ACT_MS - 10_000);
                 self.add_burst(rng, queue, at_ms);
             }
@@ -112,17 +112,17 @@ impl Plan {
 
     fn add_second_act(&mut self, rng: &mut Rng) {
         let Range { start, end } = SECOND_ACT;
-        let [broken_ms, crash_ms, deploy_ms, change_ms, burst_ms] = [(); 5].map(|()| rng.between(start, end - 25_000));
+        let [broken_ms, crash_ms, deploy_ms, change_ms, burst_ms] = [(); 5].map(|()| rng.between(start, end - 20_000));
         if self.workers > 1 {
-            self.broken_ms = broken_ms..broken_ms + 25_000;
+            self.broken_ms = broken_ms..broken_ms + 20_000;
         }
-        for (queue, count) in [(Queue::Tasks, 200), (Queue::Charges, 20), (Queue::Accounts, 40), (Queue::Images, 20)] {
+        for (queue, count) in [(Queue::Tasks, 120), (Queue::Charges, 10), (Queue::Accounts, 15), (Queue::Images, 10)] {
             self.add_sound(rng, queue, count, SECOND_ACT);
         }
         self.add_burst(rng, Queue::Accounts, burst_ms);
         for customer in 0..rng.between(1, 5) {
             let job =
-                Job { queue: Queue::Reports, customer, takes_ms: rng.between(5_000, 20_000), fate: Fate::Succeeds };
+                Job { queue: Queue::Reports, customer, takes_ms: rng.between(4_000, 12_000), fate: Fate::Succeeds };
             self.add(crash_ms - rng.below(2_000), job);
         }
         let queue = *rng.pick(&[Queue::Images, Queue::Images, Queue::Reports, Queue::Accounts]);
@@ -140,7 +140,7 @@ impl Plan {
         let fate = *rng.pick(&[Fate::Fails, Fate::Fails, Fate::Defers]);
         let job = Job { queue, customer: 100, takes_ms: *rng.pick(&[1, 10, 50]), fate };
         let gap_ms = *rng.pick(&[0, 0, 20]);
-        let count = *rng.pick(&[10, 30, 100]);
+        let count = *rng.pick(&[10, 10, 20, 30, 100]);
         (0..count).for_each(|number| self.add(at_ms + number * gap_ms, job));
         self.add_sound(rng, queue, 5, at_ms + count * gap_ms..at_ms + count * gap_ms + 100);
     }

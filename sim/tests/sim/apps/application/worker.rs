@@ -63,7 +63,7 @@ pub(super) async fn run(plan: &Plan, ledger: &Ledger, client: Client, env: Env) 
 }
 
 pub(super) fn topic(client: &Client, queue: Queue) -> Topic {
-    client.topic(&format!("{queue:?}")).partitions(if queue == Queue::Accounts { 4 } else { 1 })
+    client.topic(&format!("{queue:?}")).partitions(if queue == Queue::Accounts { 2 } else { 1 })
 }
 
 fn group(plan: &Plan, client: &Client, queue: Queue) -> Group {

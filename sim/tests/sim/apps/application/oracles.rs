@@ -19,7 +19,7 @@ pub(super) fn no_handler_runs_too_often(plan: &Plan, ledger: &Ledger) {
             let end_ms = at_ms + job.takes_ms + job.takes_ms / 20 + 10;
             plan.time_of(Step::FailOver).is_some_and(|from| from <= end_ms && at_ms <= from + FAILOVER_MS)
         };
-        let ended = runs.iter().filter(|run| run.end.is_some() && !may_be_undone(run.at_ms));
+        let ended = runs.iter().filter(|run| run.end.is_some() && !run.is_after_grace && !may_be_undone(run.at_ms));
         let is_within_limit = runs.iter().all(|run| run.attempt <= most && run.is_last == (run.attempt == most));
         assert!(is_within_limit && ended.is_sorted_by(|a, b| a.attempt < b.attempt), "{job:?} ran too often: {runs:?}");
     }

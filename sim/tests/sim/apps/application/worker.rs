@@ -10,6 +10,8 @@ use tokio::time::sleep;
 use super::plan::{Fate, Plan, Queue};
 use super::{HOUR, SECOND};
 
+const GRACE_MS: u64 = 1_000;
+
 /// Survives the crashes of the workers.
 #[derive(Clone)]
 pub(super) struct Ledger {
@@ -30,6 +32,8 @@ pub(super) struct Run {
     pub(super) is_last: bool,
     /// `None` if a stop or another job's crash has ended the handler.
     pub(super) end: Option<Fate>,
+    /// The handler has ended just after a stop had released its job.
+    pub(super) is_after_grace: bool,
 }
 
 impl Ledger {
@@ -55,9 +59,14 @@ impl Ledger {
 }
 
 pub(super) async fn run(plan: &Plan, ledger: &Ledger, client: Client, env: Env) -> HandlerResult {
-    let runner = |queue| group(plan, &client, queue).run(|job| handle(job, plan, ledger, &env));
+    let grace_end_ms = OnceLock::new();
+    let runner = |queue| group(plan, &client, queue).run(|job| handle(job, plan, ledger, &grace_end_ms, &env));
     let worker = Queue::ALL.into_iter().fold(Worker::new(), |worker, queue| worker.with(runner(queue)));
-    worker.run_until(env.stopping()).await?;
+    let signal = async {
+        env.stopping().await;
+        grace_end_ms.set(ledger.now_ms(&env) + GRACE_MS)
+    };
+    worker.run_until(signal).await?;
     client.close(SECOND).await?;
     Ok(())
 }
@@ -67,7 +76,11 @@ pub(super) fn topic(client: &Client, queue: Queue) -> Topic {
 }
 
 fn group(plan: &Plan, client: &Client, queue: Queue) -> Group {
-    let group = topic(client, queue).group("g").concurrency(plan.concurrency).handler_timeout(HOUR).grace(SECOND);
+    let group = topic(client, queue)
+        .group("g")
+        .concurrency(plan.concurrency)
+        .handler_timeout(HOUR)
+        .grace(Duration::from_millis(GRACE_MS));
     let group = plan.max_deliveries(queue).into_iter().fold(group, Group::max_deliveries);
     // The wait for each claim is most of a run.
     let group = if plan.seed.is_multiple_of(5) { group } else { group.claim_after(10 * SECOND) };
@@ -78,13 +91,22 @@ fn group(plan: &Plan, client: &Client, queue: Queue) -> Group {
     }
 }
 
-async fn handle(job: Job, plan: &Plan, ledger: &Ledger, env: &Env) -> Verdict {
+async fn handle(job: Job, plan: &Plan, ledger: &Ledger, grace_end_ms: &OnceLock<u64>, env: &Env) -> Verdict {
     let number: usize = job.text().unwrap().parse().unwrap();
     let planned = plan.jobs[number];
-    let run = Run { at_ms: ledger.now_ms(env), attempt: job.attempt(), is_last: job.is_last_attempt(), end: None };
+    let run = Run {
+        at_ms: ledger.now_ms(env),
+        attempt: job.attempt(),
+        is_last: job.is_last_attempt(),
+        end: None,
+        is_after_grace: false,
+    };
     let index = ledger.jobs()[number].runs.len();
     ledger.jobs()[number].runs.push(run);
-    let end = |fate| ledger.jobs()[number].runs[index].end = Some(fate);
+    let end = |fate| {
+        let is_after_grace = grace_end_ms.get().is_some_and(|end_ms| *end_ms <= ledger.now_ms(env));
+        ledger.jobs()[number].runs[index] = Run { end: Some(fate), is_after_grace, ..run };
+    };
     let needs_database = matches!(planned.queue, Queue::Tasks | Queue::Charges);
     if needs_database && env.instance() == 0 && plan.broken_ms.contains(&run.at_ms) {
         end(Fate::Fails);

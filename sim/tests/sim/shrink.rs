@@ -1,7 +1,7 @@
 //! Planted faults that first show in plans of hundreds of items, made small.
 
 use flota_core::mutant::Mutant;
-use flota_sim::plan::{ExtendedPlan, Fault, PermanentFault, PermanentKind, Trouble, Way};
+use flota_sim::plan::{ExtendedPlan, Fault, Network, PermanentFault, PermanentKind, Trouble, Way};
 use flota_sim::scenario::{AnyScenario, Scenario};
 use flota_sim::shrink::{shrink, shrink_extended};
 use flota_sim::{Plan, Trial};
@@ -54,6 +54,7 @@ fn two_faults_in_order_are_found_and_kept() {
         plan.knobs.response_ms = 1_500;
         // Nothing but these, or a third may be part of how it comes about.
         plan.faults.clear();
+        plan.network = Network::default();
         let services: Vec<u32> = (0..plan.services.len() as u32).collect();
         for (at_ms, cut) in [(5_000, 0), (15_000, 1), (25_000, 0)] {
             let what = Trouble::Partition { services: services.clone(), brokers: vec![cut], way: Way::ToServices };

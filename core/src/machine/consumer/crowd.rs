@@ -93,7 +93,7 @@ enum Request {
 }
 
 impl Crowd {
-    fn is_large(&self) -> bool {
+    pub(super) fn is_large(&self) -> bool {
         self.size >= CROWD
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Each kind notices the other by itself, because the other may be of an earlier release. An exclusive consumer sees in its
 //! [claim scans](super::scan) that others keep reading its partition. A competing consumer asks when the group's lease was last
-//! renewed, but only while it has work.
+//! renewed, but only while it has work, and not in a [crowd](super::crowd), whose cost per message is bounded.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -82,7 +82,7 @@ impl Consumer {
             if reader.mismatch.is_intruded(stream, fence.token, active, now) {
                 self.report_mismatch(at, cx);
             }
-        } else if !reader.exclusive {
+        } else if !reader.exclusive && !reader.crowd.is_large() {
             let (queried_at, fetched) = reader.mismatch.queried;
             let has_work = reader.held > 0 || fetched != reader.scan.fetched();
             if has_work && now.since(queried_at.max(self.since)) >= QUERY_PAUSE && peers.next().is_some() {

@@ -52,6 +52,8 @@ struct Trouble {
     applied: Throttle,
     /// The last verdict was a pause. Any other shows that the handler runs, but only a success that it works.
     is_unable: bool,
+    /// The message of the last trial was released, and so is probably that of the next one.
+    has_released: bool,
     is_suspended: bool,
     report: Option<Report>,
     /// The handles that wait for the end of the pause.
@@ -95,6 +97,7 @@ impl Troubles {
             mark_key: source.success_key(),
             applied: Throttle::NONE,
             is_unable: false,
+            has_released: false,
             is_suspended: false,
             report: None,
             waiting: Vec::new(),
@@ -190,7 +193,11 @@ impl Front {
     ) -> Decision {
         let Some((sub, _)) = engine.origin(delivery) else { return decision };
         let Some(trouble) = self.troubles.all.get_mut(&sub) else { return decision };
-        let is_still_unable = matches!(decision, Decision::Pause(_)) && trouble.is_unable && trouble.applied.most > 0;
+        let is_failed_trial = matches!(decision, Decision::Pause(_)) && trouble.applied.most > 0;
+        let is_repeat = is_failed_trial && trouble.is_unable && trouble.has_released;
+        if is_failed_trial {
+            trouble.has_released = !is_repeat;
+        }
         if let Some(warning) = trouble.on_decision(&decision, self.troubles.slows_when_failing, now.mono) {
             self.reporter.report(&warning);
         }
@@ -199,8 +206,8 @@ impl Front {
             self.advance_trouble(engine, now, sub);
         }
         // A released entry is claimed before any other is read, so it could keep the worker from trying another. But a
-        // snooze would hide that a message was in a crash.
-        let is_snoozed = is_still_unable
+        // snooze hides that a message was in a crash, and only released entries show the doctor that the group is stalled.
+        let is_snoozed = is_repeat
             && !engine.was_interrupted(delivery)
             && self.subscribers.get_mut(sub).is_some_and(|of| of.kind() == Kind::Topic);
         if is_snoozed { Decision::Snooze(Duration::ZERO) } else { decision }

@@ -577,7 +577,7 @@ impl Consumer {
             shortage: shortage::Shortage::default(),
             round: None,
             suspects: 0,
-            holder: suspects::Holder::Nobody,
+            holder: suspects::Holder::Vacant,
             dirty: flush::Dirty::default(),
 
             queues: OrderingQueues::default(),

@@ -10,11 +10,11 @@ use crate::effect::Cx;
 use crate::id::SubId;
 use crate::mutant::Mutant;
 
-/// One subscription's part.
+/// The holder, as one subscription sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Holder {
     #[default]
-    Nobody,
+    Vacant,
     /// This subscription has just asked for a suspect or received one, and the others do not know yet.
     Becoming,
     This,
@@ -23,7 +23,7 @@ pub(super) enum Holder {
 
 impl Holder {
     pub(super) fn take(&mut self) {
-        if *self == Self::Nobody {
+        if *self == Self::Vacant {
             *self = Self::Becoming;
         }
     }
@@ -34,9 +34,9 @@ impl Holder {
 }
 
 impl Consumers {
-    /// The part of a new subscription.
+    /// The holder, as a new subscription sees it.
     pub(super) fn holder_for_new(&self) -> Holder {
-        if self.subs.iter().any(|(_, consumer)| consumer.holder.is_this()) { Holder::Other } else { Holder::Nobody }
+        if self.subs.iter().any(|(_, consumer)| consumer.holder.is_this()) { Holder::Other } else { Holder::Vacant }
     }
 
     /// Tells the other subscriptions if `sub` has become the holder or has ceased to be, before any of them acts.
@@ -44,7 +44,7 @@ impl Consumers {
     pub(super) fn update_holder(&mut self, sub: SubId, cx: &mut Cx<'_>) {
         let Some(consumer) = self.subs.get_mut(sub) else { return };
         if consumer.suspects == 0 && !consumer.readers.iter().any(|of| of.claims.may_bring_suspect(cx.now.mono)) {
-            consumer.holder = Holder::Nobody;
+            consumer.holder = Holder::Vacant;
             self.free_holder(cx);
         } else if mem::replace(&mut consumer.holder, Holder::This) == Holder::Becoming
             && !cx.mutant(Mutant::SuspectsOverlap)
@@ -57,7 +57,7 @@ impl Consumers {
     pub(super) fn free_holder(&mut self, cx: &mut Cx<'_>) {
         for sub in self.subs.ids() {
             let Some(other) = self.subs.get_mut(sub).filter(|other| other.holder == Holder::Other) else { continue };
-            other.holder = Holder::Nobody;
+            other.holder = Holder::Vacant;
             if other.readers.iter().any(|reader| reader.claims.has_skipped_suspects()) {
                 other.resume_suspects(cx);
                 self.mark(sub);

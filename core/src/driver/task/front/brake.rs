@@ -1,6 +1,6 @@
 //! Slows a subscription whose worker is broken, so that healthy workers get its messages.
 //!
-//! A worker is *broken* if it has a streak of failures, and another worker has succeeded meanwhile. It pauses after each
+//! A worker is *broken* if it has a streak of failures, and another worker has recently succeeded. It pauses after each
 //! failure for as long as others keep succeeding, and it leaves the last retries to them. One success ends this.
 
 #[cfg(test)]
@@ -99,9 +99,11 @@ impl Brake {
         }
     }
 
-    /// Takes the time of the group's last success, or `None` if no other worker has had a recent one.
-    pub(super) fn on_peer_success(&mut self, at: Option<Mono>, now: Mono) {
-        self.evidence = at.filter(|at| self.is_failing() && (*at > self.streak_began || now < *at + FRESH));
+    /// Takes the time of the group's last success, or `None` if no other worker has had a recent one. `Mono(0)` stands for an
+    /// unknown time. A success from before the streak counts only if the worker `has_peers` that can take single messages.
+    pub(super) fn on_peer_success(&mut self, at: Option<Mono>, has_peers: bool, now: Mono) {
+        let is_current = |at: Mono| at > self.streak_began || now < fresh_until(at);
+        self.evidence = at.filter(|at| self.is_failing() && (has_peers || is_current(*at)));
     }
 
     /// Pauses because the worker has said that it cannot handle any message.
@@ -141,7 +143,7 @@ impl Brake {
     }
 
     fn fresh_until(&self) -> Mono {
-        self.evidence.map_or(Mono(0), |at| at + FRESH)
+        self.evidence.map_or(Mono(0), fresh_until)
     }
 
     fn back_off(&mut self, state: fn(Mono) -> State, shortest: Duration, now: Mono) {
@@ -150,4 +152,8 @@ impl Brake {
             self.state = state(now + self.pause);
         }
     }
+}
+
+fn fresh_until(success: Mono) -> Mono {
+    if success > Mono(0) { success + FRESH } else { success }
 }

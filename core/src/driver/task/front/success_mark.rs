@@ -67,7 +67,7 @@ impl SuccessMark {
         self.next.get_or_insert(Request::Read);
     }
 
-    /// When another worker last succeeded, according to the last read.
+    /// When another worker last succeeded, according to the last read. A time before this worker's start is `Mono(0)`.
     pub(super) fn peer_success(&self) -> Option<Mono> {
         self.peer_success
     }
@@ -102,9 +102,7 @@ impl SuccessMark {
             Some((Request::Write, _)) => self.written = Some(now),
             Some((Request::Read, sent)) => {
                 let left = number.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
-                let at = left.and_then(|left| LIFETIME.checked_sub(left)).map(|age| sent - age);
-                // This worker's clock cannot express a time before its start.
-                let Some(at) = at.filter(|at| *at > Mono(0)) else { return };
+                let Some(at) = left.and_then(|left| LIFETIME.checked_sub(left)).map(|age| sent - age) else { return };
                 if self.written.is_none_or(|written| at > written + DRIFT) {
                     self.peer_success = Some(at);
                 } else if self.next == Some(Request::Read) {

@@ -90,6 +90,61 @@ fn a_broken_worker_buries_no_backlog_beside_a_slow_one() {
 }
 
 #[test]
+fn a_broken_worker_buries_no_jobs_that_take_longer_than_all_their_retries() {
+    let worker = async |client: Client, env: Env| {
+        if env.instance() == 0 {
+            sleep(25 * SECOND).await;
+        }
+        let handler = async |_| {
+            (env.instance() > 0).then_some(()).ok_or("no database")?;
+            sleep(20 * SECOND).await;
+            HandlerResult::Ok(())
+        };
+        client.topic("t").group("g").concurrency(2).run(&handler).await
+    };
+    let build = |seed: u64| {
+        Apps::new(seed).service("worker", [2, 7][seed as usize % 2], worker).test(async |client, env| {
+            client.topic("t").send("before the broken worker starts").await?;
+            sleep(35 * SECOND).await;
+            client.topic("t").send_all(["x"; 24]).await;
+            env.settle().await;
+            assert_eq!(env.dead_letters("t").len(), 0);
+            Ok(())
+        })
+    };
+    check(seeds(), build).unwrap();
+}
+
+#[test]
+fn a_failing_key_does_not_move_its_partition() {
+    let log = Log::default();
+    let failures = log.clone();
+    let worker = async move |client: Client, env: Env| {
+        let handler = async |job: Job| {
+            if job.body() == b"bad" {
+                failures.add(env.instance());
+            }
+            (job.body() != b"bad").then_some(()).ok_or("refused")
+        };
+        client.topic("t").partitions(2).group("g").order(Order::Key).run(&handler).await
+    };
+    let test = async move |client: Client, env: Env| {
+        let topic = client.topic("t").partitions(2);
+        sleep(15 * SECOND).await;
+        topic.send_all((0..20).map(|_| Message::new("bad").key("a"))).await;
+        // This key has the other partition, whose owner thus keeps succeeding.
+        for _ in 0..100 {
+            topic.send(Message::new("sound").key("b")).await?;
+            sleep(SECOND / 5).await;
+        }
+        env.settle().await;
+        assert_eq!(log.count(&log.lines()[0]), 20 * 5);
+        Ok(())
+    };
+    Apps::new(0).service("worker", 2, worker).test(test).run().unwrap();
+}
+
+#[test]
 fn a_stop_leaves_a_job_with_its_handler_until_that_obeys_returns_or_times_out() {
     // The handler's duration, when the stop ends, and the attempts that another worker gets.
     for (takes, stops_after, repeats) in [(None, 10, &["1"][..]), (Some(100), 100, &[]), (Some(3_600), 600, &["2"])] {

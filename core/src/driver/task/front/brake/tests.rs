@@ -14,10 +14,10 @@ fn failing() -> Brake {
 }
 
 #[test]
-fn failures_alone_or_after_an_old_success_of_another_worker_change_nothing() {
+fn failures_alone_or_after_the_success_of_a_predecessor_change_nothing() {
     for success in [None, Some(at(8_000))] {
         let mut brake = failing();
-        brake.on_peer_success(success, at(10_000));
+        brake.on_peer_success(success, false, at(10_000));
         (0..1_000).for_each(|_| brake.on_failure(true, at(10_001)));
         assert_eq!(brake.throttle(), Throttle::NONE);
     }
@@ -27,7 +27,7 @@ fn failures_alone_or_after_an_old_success_of_another_worker_change_nothing() {
 fn the_pauses_double_while_another_worker_succeeds_and_end_with_a_success() {
     let (mut brake, mut tries) = (failing(), alloc::vec![]);
     for ms in (10_000..100_000).step_by(100) {
-        brake.on_peer_success(Some(at(ms)), at(ms));
+        brake.on_peer_success(Some(at(ms)), false, at(ms));
         brake.on_time(at(ms));
         if brake.throttle().most > 0 {
             tries.push((ms - 10_000) / 100);
@@ -42,7 +42,7 @@ fn the_pauses_double_while_another_worker_succeeds_and_end_with_a_success() {
 #[test]
 fn beside_a_busy_worker_only_the_last_retries_wait() {
     let mut brake = Brake { pause: LONGEST, ..failing() };
-    brake.on_peer_success(Some(at(11_000)), at(11_000));
+    brake.on_peer_success(Some(at(11_000)), false, at(11_000));
     brake.on_failure(true, at(11_000));
     assert_eq!((brake.throttle().most, brake.deadline()), (0, at(12_200)));
     brake.on_time(at(12_200));
@@ -64,7 +64,7 @@ fn a_long_job_after_a_pause_does_not_keep_other_handlers_idle() {
 #[test]
 fn an_owner_of_partitions_pauses_only_to_hand_them_over() {
     let mut brake = failing();
-    brake.on_peer_success(Some(at(11_000)), at(11_000));
+    brake.on_peer_success(Some(at(11_000)), false, at(11_000));
     brake.on_failure(false, at(11_000));
     assert_eq!(brake.throttle().most, u32::MAX);
     brake.hand_over(at(11_000));
@@ -80,4 +80,16 @@ fn a_streak_that_ends_with_a_success_raises_the_length_of_the_next() {
         brake.streak()
     });
     assert_eq!(streak, Some(4 * STREAK));
+}
+
+#[test]
+fn an_earlier_success_of_a_peer_protects_the_last_retries_and_causes_no_pause() {
+    for (success, now) in [(at(5_000), at(10_000)), (Mono(0), at(100))] {
+        let mut brake = Brake::new(LONGEST);
+        for _ in 0..100 {
+            brake.on_failure(true, now);
+            brake.on_peer_success(Some(success), true, now);
+        }
+        assert_eq!(brake.throttle(), Throttle { leaves_last_retries: true, ..Throttle::NONE });
+    }
 }

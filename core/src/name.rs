@@ -115,6 +115,15 @@ pub(crate) fn is_consumer_name(name: &str) -> bool {
         && parts.next().is_some_and(|hex| hex.len() == 16 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
+/// The top 16 bits of a process's incarnation since release 0.1.2, whose workers record their successes.
+pub(crate) const INCARNATION_TAG: u64 = 0xf107;
+
+/// Whether the incarnation in a consumer's name begins with [`INCARNATION_TAG`].
+pub(crate) fn is_tagged(consumer: &str) -> bool {
+    let incarnation = consumer.rsplit('.').nth(1).and_then(|hex| u64::from_str_radix(hex, 16).ok());
+    incarnation.is_some_and(|incarnation| incarnation >> 48 == INCARNATION_TAG)
+}
+
 /// Parses a [`reader_name`] into consumer, topic and group. Returns `None` for other connection names.
 pub(crate) fn parse_reader_name(name: &str) -> Option<(&str, &str, &str)> {
     let mut parts = name.strip_prefix("flota.")?.split(':');

@@ -93,6 +93,27 @@ fn a_release_handles_the_messages_that_job_controls_leave() {
 }
 
 #[test]
+fn a_broken_worker_buries_no_backlog_beside_a_release() {
+    for_each_release(|released| {
+        let (server, folder) = (Redis::start(), Folder::new());
+        let [old, new] = [released, CURRENT].map(|program| Cli::new(program, &server.address(), None));
+        for _ in 0..12 {
+            old.run("send t x", &[]);
+        }
+        let gate = folder.path().join("gate");
+        let handler = format!("until [ -e '{}' ]; do sleep 0.1; echo >&2; done", gate.display());
+        let healthy = old.start("consume t -g g --in-flight 1 --max 12 --exec", &[&handler]);
+        eventually(|| old.run("topics t", &[]), |topics| topics[0]["pending"] == 1);
+        let _broken = new.start("consume t -g g --in-flight 1 --exec", &["exit 1"]);
+        // The other jobs end up released, or else as dead letters.
+        eventually(|| new.run("topics t", &[]), |topics| topics[0]["pending"] == 12);
+        File::create(gate).unwrap();
+        healthy.ended().succeeded();
+        assert_eq!(server.count(&["XLEN", "stream:topic:t:dlq"]), 0);
+    });
+}
+
+#[test]
 fn the_jobs_that_a_release_has_snoozed_for_their_tenant_still_run() {
     for_each_release(|released| {
         if !released.contains(FIRST_WITH_CONTROLS) {

@@ -15,6 +15,7 @@ use super::sockets::{Announcements, BindError, SpareSockets, out_of_descriptors,
 use super::task::turn::Driver;
 use crate::config::{Config, ConfigError};
 use crate::engine::Incarnation;
+use crate::name::INCARNATION_TAG;
 use crate::options::Options;
 use crate::rng::Seed;
 
@@ -63,13 +64,13 @@ pub fn connect_with<N: Net>(
 }
 
 /// Generates an incarnation id, unique to this start of the process, and a random seed. Both come from the operating
-/// system's random number generator.
+/// system's random number generator, except for the id's top 16 bits, which are fixed.
 ///
 /// # Errors
 ///
 /// [`ConnectError::Random`] if the generator fails.
 pub fn identity() -> Result<(Incarnation, Seed), ConnectError> {
-    Ok((Incarnation(u64::from_le_bytes(random()?)), Seed(random()?)))
+    Ok((Incarnation(INCARNATION_TAG << 48 | u64::from_le_bytes(random()?) >> 16), Seed(random()?)))
 }
 
 fn random<const N: usize>() -> Result<[u8; N], ConnectError> {

@@ -86,6 +86,15 @@ impl Engine {
     pub(crate) fn group_size(&self, sub: SubId) -> usize {
         self.consumers.group_size(sub)
     }
+
+    /// Whether a topic subscription's group has a running consumer from before release 0.1.2, as last seen. Refreshes this
+    /// for the next call.
+    pub(crate) fn poll_older_peers(&mut self, now: Now, sub: SubId) -> bool {
+        self.with(now, |engine, _| {
+            let (consumers, mut cx) = engine.lend_consumers();
+            consumers.poll_older_peers(sub, &mut cx)
+        })
+    }
 }
 
 #[cfg(feature = "std")]

@@ -67,15 +67,15 @@ use crate::sync::Arc;
 ///
 /// # Failing workers
 ///
-/// A consumer counts as broken if it has failed 8 times in a row while another consumer has succeeded, unless
+/// A consumer counts as broken if it has failed 8 times in a row and another has succeeded within the last minute, unless
 /// [`slow_when_failing`](crate::options::Options::slow_when_failing) is off. A retry with its own delay is no failure here.
 /// List consumers and servers follow the same rule.
 ///
 /// - A broken consumer pauses after each failure, and then tries one message. The pauses double from 100 ms to 30 s, or to
 ///   2 s for a server. A pause ends early when no other consumer has succeeded for about a second.
-/// - For up to a minute after another's success, it releases each message that is on one of its last three retries.
-/// - In an [exclusive](Self::partitioned) group, it pauses only for such a message, and only if several keys fail. It then
-///   gives up its partitions for 5 to 30 s.
+/// - It releases each message that is on one of its last three retries.
+/// - In an [exclusive](Self::partitioned) group, it pauses only for such a message, and only if several keys fail while another
+///   consumer succeeds. It then gives up its partitions for 5 to 30 s.
 /// - If the group often has streaks of failures between successes, the streak that starts a pause grows to match.
 /// - A consumer that mostly succeeds says so with one `SET`, at most every 400 ms.
 #[derive(Clone, Debug)]

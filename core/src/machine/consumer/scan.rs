@@ -13,7 +13,7 @@ use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
 use crate::key;
 use crate::mutant::Mutant;
-use crate::name::is_consumer_name;
+use crate::name::{is_consumer_name, is_tagged};
 use crate::reply::{ErrorClass, Reply, View};
 use crate::script::{FREE, Script, WAITING};
 use crate::time::Mono;
@@ -40,6 +40,8 @@ pub(super) struct Scan {
 struct Findings {
     /// Entries pending with other consumers.
     elsewhere: u64,
+    /// The shortest idle time of a consumer from before release 0.1.2.
+    older_idle: Option<Duration>,
     /// Entries pending with this consumer that it did not know of, and [`Scan::fetched`] at that time.
     unexplained: (u64, u64),
 }
@@ -73,6 +75,11 @@ impl Scan {
 
     pub(super) fn age(&self, now: Mono) -> Duration {
         now.since(self.began)
+    }
+
+    /// For how long no consumer from before release 0.1.2 had been active at the last scan, if one is listed.
+    pub(super) fn older_idle(&self) -> Option<Duration> {
+        self.streams.iter().filter_map(|found| found.older_idle).min()
     }
 
     pub(super) fn found_pending_elsewhere(&self) -> bool {
@@ -186,7 +193,7 @@ impl Consumer {
             }
         }
         if let Some(found) = reader.scan.streams.get_mut(stream as usize) {
-            found.elsewhere = elsewhere;
+            (found.elsewhere, found.older_idle) = (elsewhere, is_tagged(&own).then(|| older_idle(reply)).flatten());
         }
         if claims {
             self.raise_alarm(at, cx);
@@ -238,6 +245,12 @@ impl Consumer {
         let eval = Eval { script: Script::Reap, keys: alloc::vec![key], args };
         self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Reap, cx);
     }
+}
+
+fn older_idle(reply: &Reply) -> Option<Duration> {
+    let consumers = reply.view().items()?.filter_map(read_consumer);
+    let older = consumers.filter(|(name, ..)| !is_tagged(name) && is_consumer_name(name));
+    older.map(|(.., idle_ms)| Duration::from_millis(idle_ms.unsigned_abs())).min()
 }
 
 /// Parses the name, pending count and idle time of one consumer, in RESP2 or RESP3 and from any server version.

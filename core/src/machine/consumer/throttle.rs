@@ -1,10 +1,15 @@
 //! Pauses and slows a subscription for the driver.
 
+use core::time::Duration;
+
 use super::reader::Reader;
 use super::{Consumer, Consumers};
 use crate::effect::Cx;
 use crate::id::SubId;
 use crate::session::Throttle;
+
+/// The shortest time between the scans that look for consumers of older releases.
+const RESCAN: Duration = Duration::from_secs(1);
 
 impl Consumers {
     pub(crate) fn throttle(&mut self, sub: SubId, throttle: Throttle, cx: &mut Cx<'_>) {
@@ -17,6 +22,21 @@ impl Consumers {
     pub(crate) fn group_size(&self, sub: SubId) -> usize {
         let readers = self.subs.get(sub).into_iter().flat_map(|consumer| consumer.readers.iter());
         readers.filter(|reader| reader.is_live()).map(Reader::members).max().unwrap_or(0)
+    }
+
+    pub(crate) fn poll_older_peers(&mut self, sub: SubId, cx: &mut Cx<'_>) -> bool {
+        let Some(consumer) = self.subs.get_mut(sub) else { return false };
+        let mut is_any_running = false;
+        for at in consumer.readers.indices() {
+            let Some(reader) = consumer.readers.get(at).filter(|reader| reader.is_live()) else { continue };
+            let Some(idle) = reader.scan.older_idle() else { continue };
+            is_any_running |= idle < consumer.spec.claim_idle;
+            // Most members of a crowd would not scan again by themselves.
+            if reader.scan.age(cx.now.mono) >= RESCAN {
+                consumer.scan(at, cx);
+            }
+        }
+        is_any_running
     }
 }
 

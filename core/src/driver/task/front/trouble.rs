@@ -163,13 +163,19 @@ impl Trouble {
         before.is_none_or(|before| before.status != status || now.since(before.last_sign) >= LAPSE).then_some(warning)
     }
 
-    fn on_mark_reply(&mut self, number: Option<i64>, engine: &Engine, sub: SubId, now: Mono) {
-        self.mark.on_reply(number, now);
-        let at = if engine.is_mutant(Mutant::BrakeWithoutEvidence) { Some(now) } else { self.mark.peer_success() };
-        self.brake.on_peer_success(at, !self.is_exclusive && engine.group_size(sub) > 1, now);
+    fn on_mark_reply(&mut self, number: Option<i64>, engine: &mut Engine, sub: SubId, now: Now) {
+        self.mark.on_reply(number, now.mono);
+        if !self.brake.is_failing() {
+            return;
+        }
+        let has_peers = !self.is_exclusive && engine.group_size(sub) > 1;
+        let at = if engine.is_mutant(Mutant::BrakeWithoutEvidence) { Some(now.mono) } else { self.mark.peer_success() };
+        // Older releases write no mark, and a broken deploy must not dead-letter the backlog beside them.
+        let at = at.or_else(|| (has_peers && engine.poll_older_peers(now, sub)).then_some(Mono(0)));
+        self.brake.on_peer_success(at, has_peers, now.mono);
         // A pause lasts only while its evidence is renewed.
-        if self.applied.most == 0 && self.brake.is_failing() {
-            self.mark.watch(now);
+        if self.applied.most == 0 {
+            self.mark.watch(now.mono);
         }
     }
 
@@ -240,7 +246,7 @@ impl Front {
         let Some(sub) = self.troubles.requests.remove(&op) else { return };
         if let Some(trouble) = self.troubles.all.get_mut(&sub) {
             let number = if let Ok(Outcome::Reply(reply)) = result { reply.view().as_int() } else { None };
-            trouble.on_mark_reply(number, engine, sub, now.mono);
+            trouble.on_mark_reply(number, engine, sub, now);
             self.advance_trouble(engine, now, sub);
         }
     }
@@ -259,7 +265,7 @@ impl Front {
         if let Some(request) = trouble.mark.poll(|| engine.group_size(sub), now.mono) {
             match request.call(&trouble.mark_key, engine).and_then(|call| engine.submit_with_settlements(now, call)) {
                 Some(op) => drop(self.troubles.requests.insert(op, sub)),
-                None => trouble.on_mark_reply(None, engine, sub, now.mono),
+                None => trouble.on_mark_reply(None, engine, sub, now),
             }
         }
         trouble.brake.on_time(now.mono);

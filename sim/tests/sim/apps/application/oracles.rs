@@ -10,10 +10,12 @@ use super::worker::{History, Ledger};
 const DEFAULT_ATTEMPTS: u32 = 5;
 /// In a failover, the old primary accepts settlements for this long, and then discards them.
 const FAILOVER_MS: u64 = 11_000;
+/// After a failover, the producer may store a second copy of what it has sent within this time before.
+const RESEND_MS: u64 = 5_000;
 
 /// Each run that ends by itself has its own attempt, within the limit, and knows whether that is the last.
 pub(super) fn no_handler_runs_too_often(plan: &Plan, ledger: &Ledger) {
-    for (job, History { runs, .. }) in plan.jobs.iter().zip(ledger.jobs().iter()) {
+    for (job, History { runs, sent_ms }) in plan.jobs.iter().zip(ledger.jobs().iter()) {
         let most = plan.max_deliveries(job.queue).unwrap_or(DEFAULT_ATTEMPTS);
         let may_be_undone = |at_ms: u64| {
             let end_ms = at_ms + job.takes_ms + job.takes_ms / 20 + 10;
@@ -21,8 +23,19 @@ pub(super) fn no_handler_runs_too_often(plan: &Plan, ledger: &Ledger) {
         };
         let ended = runs.iter().filter(|run| run.end.is_some() && !run.is_after_grace && !may_be_undone(run.at_ms));
         let is_within_limit = runs.iter().all(|run| run.attempt <= most && run.is_last == (run.attempt == most));
-        assert!(is_within_limit && ended.is_sorted_by(|a, b| a.attempt < b.attempt), "{job:?} ran too often: {runs:?}");
+        let may_be_resent = plan
+            .time_of(Step::FailOver)
+            .zip(*sent_ms)
+            .is_some_and(|(from, at_ms)| from <= at_ms + RESEND_MS && at_ms <= from + FAILOVER_MS);
+        let counts_up = counts_up(ended.map(|run| run.attempt), 1 + usize::from(may_be_resent));
+        assert!(is_within_limit && counts_up, "{job:?} ran too often: {runs:?}");
     }
+}
+
+/// Whether the attempts can be divided among the copies of a message, so that those of each copy increase.
+fn counts_up(mut attempts: impl Iterator<Item = u32>, copies: usize) -> bool {
+    let mut latest = vec![0; copies];
+    attempts.all(|attempt| latest.iter_mut().find(|of| **of < attempt).map(|of| *of = attempt).is_some())
 }
 
 /// Every job ends. With the default attempts, a sound job ends with a success.

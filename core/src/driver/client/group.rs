@@ -73,7 +73,8 @@ use crate::sync::Arc;
 ///
 /// - A broken consumer pauses after each failure, and then tries one message. The pauses double from 100 ms to 30 s, or to
 ///   2 s for a server. A pause ends early when no other consumer has succeeded for about a second.
-/// - It releases each message that is on one of its last three retries.
+/// - It releases each message that is on one of its last three retries. A consumer that has not succeeded since its start
+///   does so after 2 failures, if another succeeds meanwhile.
 /// - In an [exclusive](Self::partitioned) group, it pauses only for such a message, and only if several keys fail while another
 ///   consumer succeeds. It then gives up its partitions for 5 to 30 s.
 /// - If the group often has streaks of failures between successes, the streak that starts a pause grows to match.

@@ -86,6 +86,12 @@ fn the_trouble_of_one_job_harms_no_other() {
     check(seeds(), application).unwrap();
 }
 
+/// In this seed, a deploy and a crash each restart the broken worker before it has failed 8 times.
+#[test]
+fn a_broken_worker_that_keeps_restarting_buries_no_job() {
+    application(1509).run().unwrap();
+}
+
 #[cfg(feature = "mutants")]
 mod mutants {
     use flota_core::mutant::Mutant;

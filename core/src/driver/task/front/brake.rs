@@ -13,6 +13,8 @@ use crate::time::Mono;
 
 /// The fewest failures in a row that count as a streak.
 const STREAK: u32 = 8;
+/// Before its first success, a worker leaves the last retries sooner, because each restart makes it forget its streak.
+const FIRST_STREAK: u32 = 2;
 /// The longest streak that can count as usual.
 const USUAL_MAX: u32 = 1_000;
 /// This many successes shorten the usual streak by one.
@@ -40,6 +42,7 @@ pub(super) struct Brake {
     /// The longest recent streak that ended with a success. It keeps a group with many bad messages at its speed.
     usual: u32,
     successes: u32,
+    has_succeeded: bool,
     /// The last success of another worker, if it shows that this one is broken.
     evidence: Option<Mono>,
 }
@@ -72,7 +75,7 @@ impl Brake {
     }
 
     pub(super) fn is_failing(&self) -> bool {
-        self.streak >= STREAK
+        self.streak >= if self.has_succeeded { STREAK } else { FIRST_STREAK }
     }
 
     /// The number of failures in a row, if it is unusual.
@@ -84,7 +87,7 @@ impl Brake {
         self.usual = self.usual.max(self.streak.min(self.threshold())).min(USUAL_MAX);
         self.successes = (self.successes + 1) % FORGETS_AFTER;
         self.usual = self.usual.saturating_sub(u32::from(self.successes == 0));
-        (self.streak, self.evidence) = (0, None);
+        (self.streak, self.evidence, self.has_succeeded) = (0, None, true);
         self.lift();
     }
 
@@ -103,7 +106,7 @@ impl Brake {
     /// unknown time. A success from before the streak counts only if the worker `has_peers` that can take single messages.
     pub(super) fn on_peer_success(&mut self, at: Option<Mono>, has_peers: bool, now: Mono) {
         let is_current = |at: Mono| at > self.streak_began || now < fresh_until(at);
-        self.evidence = at.filter(|at| self.is_failing() && (has_peers || is_current(*at)));
+        self.evidence = at.filter(|at| (self.is_failing() && is_current(*at)) || (self.streak >= STREAK && has_peers));
     }
 
     /// Pauses because the worker has said that it cannot handle any message.

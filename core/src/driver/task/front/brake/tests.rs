@@ -93,3 +93,16 @@ fn an_earlier_success_of_a_peer_protects_the_last_retries_and_causes_no_pause() 
         assert_eq!(brake.throttle(), Throttle { leaves_last_retries: true, ..Throttle::NONE });
     }
 }
+
+#[test]
+fn two_failures_protect_the_last_retries_only_before_the_first_success_and_on_current_evidence() {
+    for (has_succeeded, success, leaves_last_retries) in
+        [(false, 9_900, true), (false, 5_000, false), (true, 9_900, false)]
+    {
+        let mut brake = Brake { has_succeeded, ..Brake::new(LONGEST) };
+        (0..2).for_each(|_| brake.on_failure(true, at(10_000)));
+        brake.on_peer_success(Some(at(success)), true, at(10_000));
+        brake.on_failure(true, at(10_000));
+        assert_eq!(brake.throttle(), Throttle { leaves_last_retries, ..Throttle::NONE });
+    }
+}

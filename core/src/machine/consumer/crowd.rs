@@ -255,6 +255,10 @@ impl Consumer {
         }
         let mut parts = reply.view().items().into_iter().flatten();
         let (Some(now_ms), Some(record)) = (parts.next(), parts.next().and_then(View::as_str)) else {
+            // No watcher was appointed. Each member wakes the next, which asks for the turn and so learns of the drain.
+            if self.readers.get(at).is_some_and(|reader| reader.crowd.is_member()) {
+                self.push_wake_ups(at, &["turn".into()], cx);
+            }
             return self.work_alone(at, cx);
         };
         let Some(reader) = self.readers.get_mut(at) else { return };

@@ -12,7 +12,7 @@
 //! | `watch DEADLINE [POSITION…]` | [watch](super::watch) all streams until this server time; `-` is an unknown position |
 //! | `read STREAM` | read the stream with this number, to help a watcher with a burst |
 //! | `claim STREAM` | none: claim the entries that a member has [released](super::released) in this stream |
-//! | `turn` | none: take the next turn at once, because the member that had the turn is stopping |
+//! | `turn` | none: take the next turn at once, because the member that had the turn is stopping, or has found the broker draining |
 
 use alloc::format;
 use alloc::string::{String, ToString};

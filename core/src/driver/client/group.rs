@@ -77,6 +77,8 @@ use crate::sync::Arc;
 ///   does so after 2 failures, if another succeeds meanwhile.
 /// - In an [exclusive](Self::partitioned) group, it pauses only for such a message, and only if several keys fail while another
 ///   consumer succeeds. It then gives up its partitions for 5 to 30 s.
+/// - Even if no other consumer has succeeded, one with 8 failures releases these retries for about 1 s in every 10 s, so that
+///   an idle consumer gets the chance to.
 /// - If the group often has streaks of failures between successes, the streak that starts a pause grows to match.
 /// - A consumer that mostly succeeds says so with one `SET`, at most every 400 ms.
 #[derive(Clone, Debug)]

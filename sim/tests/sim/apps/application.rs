@@ -92,6 +92,12 @@ fn a_broken_worker_that_keeps_restarting_buries_no_job() {
     application(1509).run().unwrap();
 }
 
+/// In this seed, the healthy workers are idle, because the broken one gets every new job and retry.
+#[test]
+fn a_broken_worker_that_wins_every_read_buries_no_job() {
+    application(84_000_499).run().unwrap();
+}
+
 #[cfg(feature = "mutants")]
 mod mutants {
     use flota_core::mutant::Mutant;

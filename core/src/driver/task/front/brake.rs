@@ -28,6 +28,9 @@ const TRIAL: Duration = Duration::from_millis(500);
 const KEEPS_PARTITIONS: Duration = Duration::from_secs(1);
 /// The time that other workers need to take over the partitions.
 const HANDOVER: Duration = Duration::from_secs(5);
+/// The time in which an idle worker claims a released message, and the shortest time between two [offers](Brake::offer).
+const OFFER: Duration = Duration::from_millis(1_200);
+const OFFER_PERIOD: Duration = Duration::from_secs(10);
 
 /// The failures and the pace of one subscription.
 #[derive(Debug, Default)]
@@ -45,6 +48,8 @@ pub(super) struct Brake {
     has_succeeded: bool,
     /// The last success of another worker, if it shows that this one is broken.
     evidence: Option<Mono>,
+    offer_end: Option<Mono>,
+    next_offer: Mono,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,7 +76,7 @@ impl Brake {
             State::Trying(_) => 1,
         };
         let gives_up_partitions = most == 0 && self.pause > KEEPS_PARTITIONS;
-        Throttle { most, gives_up_partitions, leaves_last_retries: self.evidence.is_some() }
+        Throttle { most, gives_up_partitions, leaves_last_retries: self.evidence.is_some() || self.offer_end.is_some() }
     }
 
     pub(super) fn is_failing(&self) -> bool {
@@ -87,7 +92,7 @@ impl Brake {
         self.usual = self.usual.max(self.streak.min(self.threshold())).min(USUAL_MAX);
         self.successes = (self.successes + 1) % FORGETS_AFTER;
         self.usual = self.usual.saturating_sub(u32::from(self.successes == 0));
-        (self.streak, self.evidence, self.has_succeeded) = (0, None, true);
+        (self.streak, self.evidence, self.offer_end, self.has_succeeded) = (0, None, None, true);
         self.lift();
     }
 
@@ -109,6 +114,14 @@ impl Brake {
         self.evidence = at.filter(|at| (self.is_failing() && is_current(*at)) || (self.streak >= STREAK && has_peers));
     }
 
+    /// Briefly leaves the last retries to others, without evidence. A worker that fails at once can win every read, and no
+    /// other could then succeed.
+    pub(super) fn offer(&mut self, now: Mono) {
+        if self.streak >= STREAK && self.evidence.is_none() && self.next_offer <= now {
+            (self.offer_end, self.next_offer) = (Some(now + OFFER), now + OFFER_PERIOD);
+        }
+    }
+
     /// Pauses because the worker has said that it cannot handle any message.
     pub(super) fn pause(&mut self, now: Mono) {
         self.back_off(State::Paused, FIRST_PAUSE, now);
@@ -125,6 +138,10 @@ impl Brake {
     }
 
     pub(super) fn deadline(&self) -> Mono {
+        self.state_end().min(self.offer_end.unwrap_or(Mono::NEVER))
+    }
+
+    fn state_end(&self) -> Mono {
         match self.state {
             State::Running => Mono::NEVER,
             State::Yielding(until) => until.min(self.fresh_until()),
@@ -133,7 +150,8 @@ impl Brake {
     }
 
     pub(super) fn on_time(&mut self, now: Mono) {
-        if self.deadline() <= now {
+        self.offer_end.take_if(|end| *end <= now);
+        if self.state_end() <= now {
             self.state = match self.state {
                 State::Yielding(until) | State::Paused(until) if until <= now => State::Trying(now + TRIAL),
                 _ => State::Running,

@@ -168,7 +168,7 @@ impl Trouble {
         if !self.brake.is_failing() {
             return;
         }
-        let has_peers = !self.is_exclusive && engine.group_size(sub) > 1;
+        let has_peers = self.has_peers(engine, sub);
         let at = if engine.is_mutant(Mutant::BrakeWithoutEvidence) { Some(now.mono) } else { self.mark.peer_success() };
         // Older releases write no mark, and a broken deploy must not dead-letter the backlog beside them.
         let at = at.or_else(|| (has_peers && engine.poll_older_peers(now, sub)).then_some(Mono(0)));
@@ -177,6 +177,11 @@ impl Trouble {
         if self.applied.most == 0 {
             self.mark.watch(now.mono);
         }
+    }
+
+    /// Whether other workers could take a message that this one releases.
+    fn has_peers(&self, engine: &Engine, sub: SubId) -> bool {
+        !self.is_exclusive && engine.group_size(sub) > 1
     }
 
     fn throttle(&self) -> Throttle {
@@ -219,13 +224,16 @@ impl Front {
         if is_snoozed { Decision::Snooze(Duration::ZERO) } else { decision }
     }
 
-    /// Whether this worker is broken, and must release a message because it has few attempts left.
+    /// Whether this worker may be broken, and must release a message because it has few attempts left.
     #[cold]
     pub(super) fn leaves_to_others(&mut self, engine: &mut Engine, now: Now, delivery: &Delivery) -> bool {
         let Some(trouble) = self.troubles.all.get_mut(&delivery.sub) else { return false };
         trouble.retried.add(delivery.key());
         let is_late = engine.spec(delivery.sub).is_some_and(|spec| spec.last_retries().contains(&delivery.attempt));
-        if !trouble.applied.leaves_last_retries || !is_late {
+        if is_late && trouble.has_peers(engine, delivery.sub) {
+            trouble.brake.offer(now.mono);
+        }
+        if !trouble.throttle().leaves_last_retries || !is_late {
             return false;
         }
         if trouble.is_exclusive && !trouble.applied.gives_up_partitions {

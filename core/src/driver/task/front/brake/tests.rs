@@ -106,3 +106,18 @@ fn two_failures_protect_the_last_retries_only_before_the_first_success_and_on_cu
         assert_eq!(brake.throttle(), Throttle { leaves_last_retries, ..Throttle::NONE });
     }
 }
+
+#[test]
+fn without_evidence_the_last_retries_are_offered_briefly_and_rarely() {
+    let mut brake = failing();
+    let throttles = [10_000, 11_199, 11_200, 19_999, 20_000].map(|ms| {
+        brake.on_time(at(ms));
+        brake.offer(at(ms));
+        brake.throttle()
+    });
+    assert_eq!(
+        throttles,
+        [true, true, false, false, true].map(|leaves_last_retries| Throttle { leaves_last_retries, ..Throttle::NONE })
+    );
+    assert_eq!(brake.deadline(), at(21_200));
+}

@@ -58,6 +58,9 @@ class Failover(Scenario):
                 producer.send(self.bodies(5))
             self.ledger.wait("sent", 10)
             self.broker.kill()
+            # A killed server keeps its connections until it is scheduled, and a close before that rightly succeeds.
+            for name in "closing", "exiting":
+                self.ledger.wait("diagnostic", actor=name, code="broker_unavailable")
             closing.do("close", options={"grace": "1s"})
             self.assertEqual([closing.finish(), exiting.finish()], [1, 1])
         self.assertEqual(self.ledger.events("closed"), [])

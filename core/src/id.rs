@@ -230,6 +230,7 @@ impl<K: Id, V> Slab<K, V> {
     }
 
     /// Removes and returns the value. The id is stale from then on.
+    #[inline]
     pub fn remove(&mut self, key: K) -> Option<V> {
         self.vacate(key, Option::take)?
     }

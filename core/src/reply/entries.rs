@@ -161,6 +161,7 @@ impl Entries {
 
     /// The value of an entry's first field with this name.
     #[must_use]
+    #[inline(always)]
     pub fn field(&self, entry: usize, name: &[u8]) -> Option<&[u8]> {
         self.find(entry, name).map(|at| self.text(at))
     }
@@ -238,9 +239,13 @@ impl Entries {
         &self.cache
     }
 
+    /// Inlined, so that a constant name is compared without a call.
+    #[inline(always)]
     fn find(&self, entry: usize, name: &[u8]) -> Option<Range> {
         let texts = &self.texts[self.entries[entry].texts()];
-        texts.chunks_exact(2).find(|pair| self.text(pair[0]) == name).map(|pair| pair[1])
+        // Most names differ in length, which needs no bounds check.
+        let is_name = |at: Range| at.start as usize + name.len() == at.end as usize && self.text(at) == name;
+        texts.chunks_exact(2).find(|pair| is_name(pair[0])).map(|pair| pair[1])
     }
 
     fn text(&self, at: Range) -> &[u8] {
@@ -451,6 +456,7 @@ fn array(view: View<'_>) -> Option<Items<'_>> {
 }
 
 /// Returns the elements of an array that has exactly `N`.
+#[inline(always)]
 fn exactly<const N: usize>(view: View<'_>) -> Option<[View<'_>; N]> {
     let mut items = array(view)?;
     if items.len() != N {

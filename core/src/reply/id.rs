@@ -30,6 +30,7 @@ impl StreamId {
 
 /// Parses the leading number and returns it with the rest. This is on the hot path: every send reply and every entry
 /// has two numbers.
+#[inline(always)]
 fn leading_number(text: &[u8]) -> Option<(u64, &[u8])> {
     let (mut n, mut digits) = text.first_chunk().and_then(eight_digits).map_or((0, 0), |n| (n, 8));
     while let Some(digit) = text.get(digits).map(|byte| byte.wrapping_sub(b'0')).filter(|digit| *digit <= 9) {

@@ -29,7 +29,7 @@ impl<'a> Writer<'a> {
         assert!(self.left == 0, "a command is missing {} declared argument(s)", self.left);
     }
 
-    /// Inlined into [`word`](ArgSink::word), where the length and its digits are compile-time constants.
+    /// Inlined for words and UUIDs, whose length and its digits are compile-time constants.
     #[inline(always)]
     fn put(&mut self, bytes: &[u8]) {
         assert!(self.left > 0, "a command has more arguments than it declared");
@@ -102,9 +102,9 @@ impl ArgSink for Writer<'_> {
     }
 
     fn uuid(&mut self, uuid: &[u8; 16]) {
-        let mut text = uuid::Uuid::encode_buffer();
-        let text = uuid::Uuid::from_bytes(*uuid).hyphenated().encode_lower(&mut text);
-        self.argument(text.as_bytes());
+        let mut text = [0; uuid::fmt::Hyphenated::LENGTH];
+        uuid::Uuid::from_bytes(*uuid).hyphenated().encode_lower(&mut text);
+        self.put(&text);
     }
 }
 

@@ -190,6 +190,7 @@ impl Consumer {
     }
 
     /// Queues the record update for a verdict.
+    #[inline]
     pub(super) fn note_verdict(&mut self, id: DeliveryId, verdict: &Verdict) {
         if let (Some(dedupe), Some(window)) = (&mut self.dedupe, self.spec.dedupe) {
             dedupe.on_verdict(id, verdict, window, self.spec.claim_idle);

@@ -323,7 +323,9 @@ impl Consumers {
             consumer.unlock_if_dead(id, &held, &verdict);
             consumer.note_verdict(id, &verdict);
             consumer.settle(id, &held, verdict, confirm, cx);
-            consumer.advance_queue(queue, deliveries, cx);
+            if queue.is_some() {
+                consumer.advance_queue(queue, deliveries, cx);
+            }
         }
         self.mark_one(sub, reader, is_simple);
         Ok(())

@@ -197,6 +197,7 @@ impl Consumer {
     }
 
     /// Delivers a message, or queues it until its turn. Returns its new location.
+    #[inline(always)]
     pub(super) fn dispatch(&mut self, delivery: Delivery, queue: Option<QueueId>, cx: &mut Cx<'_>) -> Location {
         let now = match queue {
             Some(queue) => self.queues.enter(queue, delivery, self.queue_concurrency(cx)),

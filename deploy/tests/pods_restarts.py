@@ -85,5 +85,5 @@ class RestartTest(PodTestCase):
         self.wait_for_rollout()
         self.kubectl("rollout", "status", "deployment/flota-dashboard")
         self.assertIn(KEPT, self.stop("flota-1", "delete", "pod/flota-1"))
-        self.assertEqual(self.claim_states(), ["in-use", "in-use", None])
+        self.assertEqual(self.claim_states(), ["in-use", "in-use", "drained"])
         load.verify()

@@ -78,9 +78,10 @@ pub(super) fn draw(seed: u64, for_ms: u64) -> ExtendedPlan {
     draft.group_changes();
     draft.drains();
     draft.messages();
+    let other_faults = draft.plan.faults.len();
     draft.restarts();
     draft.producer_restarts();
-    draft.omit_some();
+    draft.omit_some(draft.plan.faults.len() > other_faults);
     let Draft { mut rng, mut plan, planned, brokers, .. } = draft;
     plan.work.sort_by_key(|work| work.at_ms);
     plan.faults.sort_by_key(|fault| fault.at_ms);
@@ -233,8 +234,12 @@ impl Draft {
     }
 
     /// Leaves out some topics, or the list queue. A run is then cheaper, and its traffic hides less.
-    fn omit_some(&mut self) {
-        let (topics, has_list) = ([(); 5].map(|()| self.rng.chance(650_000)), self.rng.chance(400_000));
+    fn omit_some(&mut self, has_restarts: bool) {
+        let (mut topics, has_list) = ([(); 5].map(|()| self.rng.chance(650_000)), self.rng.chance(400_000));
+        // Most restarts exempt a run from the check of key order, so the other runs keep both ordered topics.
+        if !has_restarts {
+            topics[1..=2].fill(true);
+        }
         self.plan.work.retain(|work| if work.list { has_list } else { topics[usize::from(work.topic)] });
         for service in &mut self.plan.services {
             service.consumes.retain(|consume| topics[usize::from(consume.topic)]);

@@ -227,6 +227,7 @@ struct QueueState {
     fenced: Vec<DeliveryId>,
     waker: Option<Waker>,
     ended: bool,
+    is_grace_over: bool,
     /// How often the application has polled the queue. It wraps around.
     polls: u32,
     has_runner: bool,
@@ -312,8 +313,17 @@ impl Queue {
 
     /// Resolves once the subscription has ended and the queue is empty. Takes no delivery.
     pub(crate) fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.poll_until(cx, |state| state.ended && state.deliveries.is_empty())
+    }
+
+    /// Resolves once the driver has released the messages of the handlers that outlasted the grace period.
+    pub(crate) fn poll_grace_over(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.poll_until(cx, |state| state.is_grace_over)
+    }
+
+    fn poll_until(&self, cx: &mut Context<'_>, condition: fn(&QueueState) -> bool) -> Poll<()> {
         let mut state = self.state.lock();
-        if state.ended && state.deliveries.is_empty() {
+        if condition(&state) {
             return Poll::Ready(());
         }
         let replaced = refresh(&mut state.waker, cx.waker());
@@ -399,6 +409,15 @@ impl Queue {
         drop(state);
         wake(waker);
         false
+    }
+
+    /// Tells a runner to drop its handlers.
+    pub(super) fn end_grace(&self) {
+        let mut state = self.state.lock();
+        state.is_grace_over = true;
+        let waker = state.waker.take();
+        drop(state);
+        wake(waker);
     }
 
     /// Ends the queue. Deliveries that are already queued can still be taken.

@@ -297,9 +297,7 @@ impl Front {
         while let Some((sub, delivery)) = self.lingering.next_overdue(now.mono) {
             self.on_overdue(engine, sub, delivery, now.mono);
         }
-        for (_, sub) in self.ending.clone() {
-            self.end_if_finished(sub, now.mono);
-        }
+        self.expire_grace_periods(now.mono);
     }
 
     fn degrade(&mut self, reason: Weak<Diagnostic>) {

@@ -9,6 +9,7 @@ mod controls;
 mod debounce;
 mod determinism;
 mod faults;
+mod grace;
 mod history;
 mod java;
 mod reports;

@@ -57,12 +57,13 @@ impl<W, F: Future<Output: IntoVerdict>> Run<W, F> {
             if !matches!(completion, Ok(Completion::Unsubscribed)) {
                 return Poll::Ready(Err(Error::Stopped));
             }
-            // If the client is closing, it reports the interrupted handlers of all runners itself.
-            if leaving.result.is_ok() && matches!(leaving.stage, Stage::Plain) {
-                self.report_interrupted(|warning| warning);
-                self.flush();
-            }
+            self.drop_handlers(leaving);
             return Poll::Ready(leaving.result.clone());
+        }
+        // The subscription ends only when the slowest broker has answered. Other workers may have the messages long before.
+        if self.feed.as_ref().is_some_and(|feed| feed.queue().poll_grace_over(cx).is_ready()) {
+            self.drop_handlers(leaving);
+            return Poll::Pending;
         }
         let mut budget = POLL_BUDGET;
         self.poll_woken(cx, &mut budget);
@@ -77,6 +78,15 @@ impl<W, F: Future<Output: IntoVerdict>> Run<W, F> {
         let is_detached = self.advance(&mut leaving.stage, cx);
         self.flush();
         if is_detached { Poll::Ready(Ok(())) } else { Poll::Pending }
+    }
+
+    fn drop_handlers(&mut self, leaving: &Leaving) {
+        // If the client is closing, it reports the interrupted handlers of all runners itself.
+        if leaving.result.is_ok() && matches!(leaving.stage, Stage::Plain) {
+            self.report_interrupted(|warning| warning);
+            self.flush();
+        }
+        self.handlers.clear();
     }
 
     /// Returns whether the handlers go on without the runner.

@@ -158,6 +158,18 @@ impl Front {
         }
     }
 
+    /// Runs after the engine's timeouts and before the next write, so that a runner learns of a release before any broker does.
+    pub(super) fn expire_grace_periods(&mut self, now: Mono) {
+        for (_, subscriber) in self.subscribers.iter_mut() {
+            if subscriber.grace_end.is_some_and(|at| at <= now) {
+                subscriber.queue.end_grace();
+            }
+        }
+        for (_, sub) in self.ending.clone() {
+            self.end_if_finished(sub, now);
+        }
+    }
+
     /// Stops passing deliveries to the application. The first call sets the end of the grace period.
     pub(super) fn leave(&mut self, engine: &mut Engine, now: Now, sub: SubId, grace_end: Mono) {
         self.forget_trouble(engine, now, sub);

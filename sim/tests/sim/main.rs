@@ -11,6 +11,7 @@ mod differential;
 mod embedded;
 #[cfg(feature = "tokio")]
 mod embedded_client;
+mod ending;
 mod fidelity;
 mod hash;
 mod leases;

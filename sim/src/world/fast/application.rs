@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use flota_core::id::DeliveryId;
+use flota_core::id::{DeliveryId, SubId};
 use flota_core::list::Push;
 use flota_core::op::{Op, Outcome, Policy, Send, Stale, Verdict};
 use flota_core::output::Event as Said;
@@ -20,6 +20,7 @@ use crate::seen::{CallEnd, Delivered, Given, Item, Place, What};
 /// A delivery in flight.
 pub(super) struct Held {
     delivery: DeliveryId,
+    sub_id: SubId,
     sub: u32,
     item: Option<Item>,
     attempt: u32,
@@ -268,11 +269,7 @@ impl FastService {
                 k.see(self.host(), What::Partition(Box::new(owned)));
             }
             Said::Unsubscribed { sub } if self.taking.has(sub) => self.left(sub),
-            Said::Unsubscribed { sub } => {
-                if let Some(sub) = self.subs.remove(&sub) {
-                    k.see(self.host(), What::Unsubscribed(sub));
-                }
-            }
+            Said::Unsubscribed { sub } => self.unsubscribed(k, sub),
             Said::Listening { listener } => {
                 if let Some(ear) = self.ears.get(&listener) {
                     k.see(self.host(), What::Listening(*ear));
@@ -287,6 +284,18 @@ impl FastService {
                 self.stopped = true;
                 k.see(self.host(), What::Stopped);
             }
+        }
+    }
+
+    /// Drops the handlers that hang, because no timeout will end them now. The others go on to give stale verdicts.
+    fn unsubscribed(&mut self, k: &mut Kernel, id: SubId) {
+        let Some(sub) = self.subs.remove(&id) else { return };
+        k.see(self.host(), What::Unsubscribed(sub));
+        let has_acted = |held: &Held| held.started && (k.application.is_none() || held.deed.is_some());
+        let hangs = |held: &Held| has_acted(held) && !held.settled && deed(k, self.index, held) == Deed::Hang;
+        let hung = self.hands.iter().filter(|(_, held)| held.sub_id == id && hangs(held));
+        for number in hung.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.drop_hand(number);
         }
     }
 
@@ -313,7 +322,16 @@ impl FastService {
         self.next_hand += 1;
         self.numbers.insert(delivery.delivery, number);
         let attempt = delivery.attempt;
-        let held = Held { delivery: delivery.delivery, sub, item, attempt, deed: None, started: false, settled: false };
+        let held = Held {
+            delivery: delivery.delivery,
+            sub_id: delivery.sub,
+            sub,
+            item,
+            attempt,
+            deed: None,
+            started: false,
+            settled: false,
+        };
         self.hands.insert(number, held);
         let delivered = Delivered {
             hand: self.hand(number),

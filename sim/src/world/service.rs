@@ -78,7 +78,10 @@ impl ServiceHost {
     /// Kills the process. If `machine` fails too, the brokers are not notified.
     pub(crate) fn crash(&mut self, k: &mut Kernel, machine: bool) {
         self.paused = false;
-        self.held.clear();
+        // The workload outlives the process, and each of its events schedules the next.
+        for event in self.held.drain(..).filter(|event| matches!(event, Event::Work(_))) {
+            k.at(k.at, event);
+        }
         self.rerun(k);
         match self.process.take() {
             Some(Process::Fast(mut process)) => process.die(k, machine),

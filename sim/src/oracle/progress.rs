@@ -13,7 +13,7 @@ use super::ledger::PendingState;
 use super::quiet::Quiet;
 use super::{Oracle, Scene, Verdict};
 use crate::broker::Change;
-use crate::plan::{Exclusive, Plan, Trouble};
+use crate::plan::{Exclusive, Fidelity, Plan, Trouble};
 use crate::seen::{Given, Host, Seen, What};
 
 pub(crate) struct Progress {
@@ -111,9 +111,8 @@ impl Progress {
 
     fn look(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         let stalled = if self.full.iter().any(Option::is_some) { stalled(scene) } else { BTreeMap::new() };
-        let has_suspect = |who: &Who| scene.ledger.hands.left(*who).any(|hand| hand.is_held() && hand.deliveries > 1);
-        let with_suspect: Vec<u32> =
-            scene.ledger.hands.open().map(|(who, _)| who).filter(has_suspect).map(|who| who.service).collect();
+        let hands = scene.ledger.hands.open().flat_map(|(who, _)| scene.ledger.hands.left(who));
+        let suspects: Vec<&HandState> = hands.filter(|hand| hand.is_held() && hand.deliveries > 1).collect();
         for (who, consumer) in scene.ledger.hands.open() {
             let busy = self.busy.entry(who).or_default();
             // A claim reserves the free credit until its reply arrives, so a congested connection to one broker can
@@ -126,8 +125,11 @@ impl Progress {
             if consumer.held + stalled.get(&who).copied().unwrap_or(0) >= consumer.in_flight {
                 busy.full = scene.at;
             }
-            if with_suspect.contains(&who.service) {
+            for suspect in suspects.iter().filter(|hand| hand.who.service == who.service) {
                 busy.suspect = scene.at;
+                if verdict.exempts(runs_alone(suspect, scene), "exempt from 29, 45 and 48: a last attempt runs alone") {
+                    (busy.held, busy.full) = (scene.at, scene.at);
+                }
             }
         }
         self.look_at_readers(scene, verdict);
@@ -362,4 +364,12 @@ pub(super) fn active<'a>(who: Who, scene: &Scene<'a>) -> Option<&'a ConsumerStat
 
 fn is_full(what: &Trouble) -> bool {
     matches!(what, Trouble::BrokerFull { .. })
+}
+
+/// The driver starts no other job during a suspect's last attempt, if that is at least the third, until it times out.
+fn runs_alone(suspect: &HandState, scene: &Scene<'_>) -> bool {
+    let knobs = &scene.plan.knobs;
+    scene.plan.fidelity == Fidelity::Full
+        && suspect.attempt >= knobs.max_deliveries.max(3)
+        && scene.at <= suspect.at + knobs.handler_timeout_ms * 1000
 }

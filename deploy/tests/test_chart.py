@@ -188,6 +188,22 @@ class ChartTest(ChartTestCase):
         self.assertNotIn("FLOTA_METRICS", variables(without))
         self.assertEqual(without["spec"]["containers"][0]["readinessProbe"]["exec"]["command"][1], "health")
 
+    def test_every_pod_gets_the_labels_and_annotations(self):
+        labels, annotations = {"team": "true", "empty": ""}, {"note": "a: b"}
+        values = {"podLabels": labels, "podAnnotations": annotations, "replicaCount": 1}
+        values |= {"backup": {"existingClaim": "backups"}, "drain": {"checkScaleIn": "always"}}
+        components = set()
+        for found in self.render(values) + self.render(values | {"replication": ON}):
+            if pod := found.get("spec", {}).get("jobTemplate", found).get("spec", {}).get("template"):
+                name = labels_of(pod)["app.kubernetes.io/component"]
+                components.add(name)
+                with self.subTest(found["metadata"]["name"]):
+                    self.assertLessEqual(labels.items(), labels_of(pod).items())
+                    self.assertLessEqual(annotations.items(), pod["metadata"].get("annotations", {}).items())
+                    self.assertEqual(FLEET.items() <= labels_of(pod).items(), name != "sentinel")
+                    self.assertEqual("prometheus.io/port" in pod["metadata"]["annotations"], name == "broker")
+        self.assertEqual(components, {"broker", "sentinel", "backup", "scale-in", "dashboard"})
+
     def test_each_pod_monitor_selects_its_own_pods(self):
         monitors = self.pod_monitors({"metrics": {"podMonitor": ON | {"labels": {"release": "prometheus"}}}})
         objects = self.render()

@@ -306,6 +306,8 @@ affinity: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+# Every pod gets these: brokers, Sentinels, the dashboard, and the Jobs that back up and that check a scale-in.
+# If they inject a sidecar, it must be a native one, or those Jobs never complete.
 podLabels: {}
 podAnnotations: {}
 

@@ -34,9 +34,7 @@ Gives JSON: the dashboard's values with its `name`, `secret` and labels, or {} i
 {{- $values := $root.Values -}}
 {{- $any := ternary "[::]" "0.0.0.0" (eq $values.ipFamily "IPv6") -}}
 metadata:
-  labels:
-    {{- toYaml $dash.selector | nindent 4 }}
-    {{- include "flota.fleetLabel" $root | nindent 4 }}
+  {{- include "flota.podMetadata" (list $root "dashboard" dict) | nindent 2 }}
 spec:
   # The account can carry pull secrets. The pod gets no token for it.
   serviceAccountName: {{ include "flota.serviceAccount" $root | quote }}

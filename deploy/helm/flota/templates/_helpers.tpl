@@ -41,6 +41,24 @@ labels:
 {{ .Values.discovery.label.key | quote }}: {{ include "flota.fleetLabelValue" . | quote }}
 {{- end -}}
 
+{{/*
+Takes (list ROOT COMPONENT DEFAULT_ANNOTATIONS), and gives the metadata of any pod of the chart. The chart's version is left
+out, because a change here restarts the pod.
+*/}}
+{{- define "flota.podMetadata" -}}
+{{- $root := index . 0 -}}
+{{- $component := index . 1 -}}
+{{- $labels := set (include "flota.selectorLabels" $root | fromYaml) "app.kubernetes.io/component" $component -}}
+{{- /* A Sentinel is no client of the fleet, and has a network policy of its own. */ -}}
+{{- if ne $component "sentinel" }}{{ $labels = merge $labels (include "flota.fleetLabel" $root | fromYaml) }}{{ end -}}
+labels:
+  {{- merge $labels ($root.Values.podLabels | default dict) | toYaml | nindent 2 }}
+{{- with mergeOverwrite (dict) (index . 2) ($root.Values.podAnnotations | default dict) }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
 {{- define "flota.serviceAccount" -}}
 {{ .Values.serviceAccount.name | default (include "flota.name" .) }}
 {{- end -}}

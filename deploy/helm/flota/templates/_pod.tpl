@@ -1,27 +1,14 @@
 {{/* The template of a broker's pod. */}}
 {{- define "flota.pod" -}}
 {{- $metricsPort := include "flota.metricsPort" . -}}
+{{- $annotations := dict "kubectl.kubernetes.io/default-container" "broker" -}}
+{{- with .Values.serverConfig }}{{ $_ := set $annotations "checksum/config" (sha256sum .) }}{{ end -}}
+{{- /* Annotations can name only one port, so those in podAnnotations take precedence. */ -}}
+{{- if and $metricsPort .Values.metrics.annotations (not (.Values.podAnnotations | default dict | keys | join " " | contains "prometheus.io/")) -}}
+  {{- $annotations = merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" $metricsPort) -}}
+{{- end -}}
 metadata:
-  # The chart's version is left out, because a change here restarts every broker.
-  labels:
-    {{- include "flota.selectorLabels" . | nindent 4 }}
-    {{- include "flota.fleetLabel" . | nindent 4 }}
-    {{- with .Values.podLabels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-  annotations:
-    kubectl.kubernetes.io/default-container: broker
-    {{- with .Values.serverConfig }}
-    checksum/config: {{ sha256sum . | quote }}
-    {{- end }}
-    {{- $annotations := deepCopy (.Values.podAnnotations | default dict) }}
-    {{- /* Annotations can name only one port, so those in podAnnotations take precedence. */}}
-    {{- if and $metricsPort .Values.metrics.annotations (not (keys $annotations | join " " | contains "prometheus.io/")) }}
-    {{- $annotations = merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" $metricsPort) }}
-    {{- end }}
-    {{- with $annotations }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- include "flota.podMetadata" (list . "broker" $annotations) | nindent 2 }}
 spec:
   serviceAccountName: {{ include "flota.serviceAccount" . | quote }}
   automountServiceAccountToken: true

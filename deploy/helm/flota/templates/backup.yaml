@@ -23,9 +23,7 @@ spec:
       activeDeadlineSeconds: {{ $backup.timeoutSeconds | default 1800 | int }}
       template:
         metadata:
-          labels:
-            {{- toYaml $selector | nindent 12 }}
-            {{- include "flota.fleetLabel" . | nindent 12 }}
+          {{- include "flota.podMetadata" (list . "backup" dict) | nindent 10 }}
         spec:
           restartPolicy: Never
           # The account can carry pull secrets. The pod gets no token for it.

@@ -45,10 +45,7 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      labels:
-        {{- merge (include "flota.fleetLabel" $root | fromYaml) $selector ($values.podLabels | default dict) | toYaml | nindent 8 }}
-      annotations:
-        {{- toYaml ($values.podAnnotations | default dict) | nindent 8 }}
+      {{- include "flota.podMetadata" (list $root "scale-in" dict) | nindent 6 }}
     spec:
       restartPolicy: Never
       {{- /* The account can carry pull secrets, but hooks run before the release creates it. */}}

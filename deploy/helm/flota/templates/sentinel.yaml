@@ -19,7 +19,7 @@
   {{- $_ := set $sentinel $field $value }}
 {{- end }}
 {{- $_ := set $sentinel.readinessProbe "exec" (dict "command" (list "/usr/local/bin/entrypoint.sh" "sentinel-health")) }}
-{{- $pod := dict "metadata" (dict "labels" $selector) "spec" $spec }}
+{{- $pod := dict "metadata" (include "flota.podMetadata" (list . "sentinel" dict) | fromYaml) "spec" $spec }}
 {{ include "flota.replicationSet" (dict "root" . "name" $name "selector" $selector "pod" $pod "replicas" 3 "size" .Values.replication.sentinel.size "strategy" "RollingUpdate") }}
 {{- if .Values.podDisruptionBudget.enabled }}
 ---

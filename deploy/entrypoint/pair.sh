@@ -80,7 +80,7 @@ apply_start_rules() {
     waits_for="Sentinel to promote $peer_ip; if it keeps logging no-good-slave, run REPLICAOF NO ONE on that server"
   elif ! has_line "$2" slave_priority:0; then
     waits_for="$peer_ip, which may have newer messages; if its volume is lost, delete its claim and its pod"
-    if has_data "$1" && sentinels_reply REPLICAS '*s_down*'; then resume_if_named; fi
+    if has_data "$1" && is_peer_down; then resume_if_named; fi
   else
     waits_for="the server that two Sentinels name as the primary; check that they are ready"
     if has_data "$1" || ! has_data "$2"; then resume_if_named; fi
@@ -88,8 +88,13 @@ apply_start_rules() {
   fi
 }
 
+# Only the peer's entry counts. Sentinel lists a backup, `redis-cli --rdb`, as a replica with port 0 that stays down for ever.
+is_peer_down() {
+  sentinels_reply REPLICAS " ip ${peer_ip//./[.]} port $listen_port runid [^ ]* flags [^ ]*s_down"
+}
+
 resume_if_named() {
-  sentinels_reply GET-MASTER-ADDR-BY-NAME "$own_ip"$'\n*' || return 0
+  sentinels_reply GET-MASTER-ADDR-BY-NAME "^${own_ip//./[.]} " || return 0
   log "starting as the primary, because the Sentinels name this server and have none to promote: $(ask_own REPLICAOF NO ONE)"
 }
 
@@ -101,12 +106,12 @@ has_data() {
   has_line "$1" 'db[0-9]+:keys=[[:graph:]]+'
 }
 
-# sentinels_reply SUBCOMMAND PATTERN: whether the replies of a quorum match.
+# sentinels_reply SUBCOMMAND REGEX: whether the replies of a quorum match, with spaces between their elements.
 sentinels_reply() {
-  local host count=0
+  local host reply count=0
   for host in "${sentinel_hosts[@]}"; do
-    # shellcheck disable=SC2053 # The argument is a pattern.
-    [[ $(ask "${ip_of[$host]}:$listen_port" SENTINEL "$1" "$broker_name") != $2 ]] || count=$((count + 1))
+    reply=$(ask "${ip_of[$host]}:$listen_port" SENTINEL "$1" "$broker_name")
+    [[ ! ${reply//$'\n'/ } =~ $2 ]] || count=$((count + 1))
     ((count < QUORUM)) || return 0
   done
   return 1

@@ -6,7 +6,7 @@ import time
 from functools import partial
 from pathlib import Path
 
-from brokers import BrokerTestCase, is_running
+from brokers import BrokerTestCase, is_running, run
 from support import free_port, redis, wait_for
 
 PASSWORD = """p"a's\\s $(id) #wörd"""
@@ -81,6 +81,32 @@ class Pairs(BrokerTestCase):
         self.redis(FIRST, "REPLICAOF", "NO", "ONE")
         self.check(FIRST)
 
+    def test_a_backup_does_not_count_as_a_replica_that_is_down(self):
+        self.run_hosts(*SENTINELS, *SERVERS)
+        self.check(FIRST)
+        cli, env = (shutil.which("redis-cli"), "-h", FIRST, "-p", self.port), {"REDISCLI_AUTH": PASSWORD}
+        # The backup lasts until every Sentinel has seen it.
+        run(*cli, "--user", "replication-b", "CONFIG", "SET", "repl-diskless-sync-delay", 600, env=env)
+        self.start(*cli, "--rdb", self.folder / "backup.rdb", env=env)
+        self.wait_for_down_replicas(0)
+        self.kill(SECOND)
+        self.wait_for_down_replicas(0, self.port)
+        self.kill(FIRST)
+        self.run_hosts(SECOND)
+        self.wait_for_down_replicas(0)
+
+        # The Sentinels reach the second server, but the first server's entrypoint does not.
+        wrapper = f'#!/bin/sh\ncase "$*" in *"-h {SECOND} "*) exit 1 ;; esac\nexec {cli[0]} "$@"\n'
+        self.file("bin/redis-cli", wrapper).chmod(0o755)
+        self.run_hosts(FIRST)
+        log = self.running[FIRST].log
+        wait_for(lambda: re.search("may have newer messages|starting as the primary", log()), self.logs)
+        self.assertEqual(self.redis(FIRST, "ROLE")[0], "slave", log())
+
+        self.kill(SECOND)
+        self.wait_until_ready(FIRST)
+        self.assertEqual(self.redis(FIRST, "INCR", "count"), self.count + 1)
+
     def run_hosts(self, *hosts):
         for host in hosts:
             (self.folder / host).mkdir(exist_ok=True)
@@ -116,8 +142,18 @@ class Pairs(BrokerTestCase):
     def wait_until_ready(self, *hosts):
         for host in hosts:
             probe = "paired-health" if host in SERVERS else "sentinel-health"
-            run = partial(self.running[host].probe, probe)
-            wait_for(lambda run=run: run().returncode == 0 or time.sleep(1), self.logs, 180)
+            ask = partial(self.running[host].probe, probe)
+            wait_for(lambda ask=ask: ask().returncode == 0 or time.sleep(1), self.logs, 180)
+
+    def wait_for_down_replicas(self, *ports):
+        """Waits until these are the ports of the replicas that each Sentinel sees as down."""
+
+        def down(host):
+            replies = self.redis(host, "SENTINEL", "REPLICAS", "b")
+            replicas = (dict(zip(reply[::2], reply[1::2], strict=True)) for reply in replies)
+            return {int(replica["port"]) for replica in replicas if "s_down" in replica["flags"]}
+
+        wait_for(lambda: all(down(host) == set(ports) for host in SENTINELS), self.logs, 180)
 
     def wait_for_refusal(self, host):
         """Waits until Sentinel has declined a failover since the start of that server."""

@@ -14,6 +14,7 @@ RELEASED = "2210e824"
 BEFORE_BOOTSTRAP = "3b8c82b7"
 LATEST_RELEASE = "5237f8d0"
 NEW_POD = {"resources": {"limits": {"memory": "2Gi"}}}
+REPLICATED = {"replicaCount": 1, "replication": {"enabled": True}}
 OWN_SECRETS = {"auth": {"existingSecret": "mine"}, "signing": {"existingSecret": "mine"}}
 
 
@@ -41,6 +42,14 @@ class RolloutTest(ChartTestCase):
     def install(self, values=None, chart=CHART):
         self.helm("install", values, chart=chart)
         self.kubelet.settle()
+
+    def install_replicated(self, values=None, chart=CHART):
+        """Returns the kubelets of the pair and of the Sentinels."""
+        self.helm("install", REPLICATED | (values or {}), chart=chart)
+        kubelets = [Kubelet(self.cluster, self.namespace, name) for name in ("flota-0", "flota-sentinel")]
+        for kubelet in kubelets:
+            kubelet.settle()
+        return kubelets
 
     def upgrade(self, values, *args):
         notes = self.helm("upgrade", values, *args)
@@ -107,6 +116,30 @@ class RolloutTest(ChartTestCase):
         wait_for(lambda: self.kubelet.stopping() == [0], "the rollout does not continue")
         self.assertGreaterEqual(time.time() - ready, 15)
 
+    def test_a_restarted_replica_or_sentinel_is_healthy_for_15_seconds_before_the_next_stops(self):
+        def healthy_seconds(kubelet):
+            (last,) = wait_for(kubelet.stopping, "the rollout does not begin")
+            kubelet.end_drain(last)
+            pod = wait_for(lambda: kubelet.pods().get(last), "the pod does not return")
+            ready = kubelet.set_ready_now(last)
+            wait_for(lambda: kubelet.stopping() == [last - 1], "the rollout does not continue")
+            return probe_seconds(pod) + time.time() - ready
+
+        kubelets = self.install_replicated()
+        self.helm("upgrade", REPLICATED | {"image": {"tag": "next"}})
+        self.assertGreaterEqual(min(map(healthy_seconds, kubelets)), 15)
+
+    def test_released_replicas_gain_the_longer_probe_with_the_next_change_to_their_pods(self):
+        kubelets = self.install_replicated({"image": {"tag": "pinned"}}, self.extract_chart(LATEST_RELEASE))
+        for tag, stops, seconds in [
+            ("pinned", [[], []], 0),
+            ("next", [[[1], [0]], [[2], [1], [0]]], 15),
+            ("next", [[], []], 15),
+        ]:
+            self.helm("upgrade", {"image": {"tag": tag}}, "--reuse-values")
+            self.assertEqual([kubelet.settle() for kubelet in kubelets], stops)
+            self.assertEqual([probe_seconds(kubelet.pods()[0]) for kubelet in kubelets], [seconds] * 2)
+
     def test_an_upgrade_from_the_latest_release_replaces_the_image_one_broker_at_a_time(self):
         self.install(chart=self.extract_chart(LATEST_RELEASE))
         before = self.kubelet.pods()[0]["spec"]["containers"][0]["image"]
@@ -123,8 +156,7 @@ class RolloutTest(ChartTestCase):
 
         self.upgrade(NEW_POD, "--reuse-values")
         self.assertEqual(self.kubelet.settle(), [[1], [0]])
-        probe = self.kubelet.pods()[0]["spec"]["containers"][0]["readinessProbe"]
-        self.assertEqual((probe["successThreshold"] - 1) * probe["periodSeconds"], 15)
+        self.assertEqual(probe_seconds(self.kubelet.pods()[0]), 15)
         self.upgrade({"replicaCount": 1}, "--reuse-values")
         self.assertEqual(self.kubelet.settle(), [[1]])
 
@@ -208,3 +240,9 @@ class RolloutTest(ChartTestCase):
         self.orphan()
         self.apply(smaller)
         self.assertEqual(self.kubelet.settle(), [[2], [1], [0]])
+
+
+def probe_seconds(pod):
+    """How long the readiness probe must pass before the kubelet reports the pod as ready."""
+    probe = pod["spec"]["containers"][0]["readinessProbe"]
+    return (probe["successThreshold"] - 1) * probe["periodSeconds"]

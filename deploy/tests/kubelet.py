@@ -1,4 +1,4 @@
-"""Plays the kubelet for the broker pods of one namespace, and records which of them stop together."""
+"""Plays the kubelet for the pods of one StatefulSet, and records which of them stop together."""
 
 import time
 from datetime import UTC, datetime
@@ -13,15 +13,16 @@ LONG_AGO = "2020-01-01T00:00:00Z"
 class Kubelet:
     """Acts only during its methods. A started pod has been ready for long, so that tests need not wait for it."""
 
-    def __init__(self, cluster, namespace):
-        self._cluster = cluster
+    def __init__(self, cluster, namespace, name="flota"):
+        self._cluster, self._name = cluster, name
         self._pods = f"/api/v1/namespaces/{namespace}/pods"
-        self._set = f"/apis/apps/v1/namespaces/{namespace}/statefulsets/flota"
+        self._set = f"/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}"
 
     def pods(self):
         """Returns the pods by ordinal."""
         items = self._cluster.request("GET", self._pods)["items"]
-        return {int(pod["metadata"]["name"].rpartition("-")[2]): pod for pod in items}
+        own = (pod for pod in items if pod["metadata"]["name"].rpartition("-")[0] == self._name)
+        return {int(pod["metadata"]["name"].rpartition("-")[2]): pod for pod in own}
 
     def uids(self):
         return {ordinal: pod["metadata"]["uid"] for ordinal, pod in self.pods().items()}
@@ -75,4 +76,4 @@ class Kubelet:
         return stops
 
     def _patch(self, ordinal, patch, part=""):
-        self._cluster.request("PATCH", f"{self._pods}/flota-{ordinal}{part}", patch)
+        self._cluster.request("PATCH", f"{self._pods}/{self._name}-{ordinal}{part}", patch)

@@ -106,6 +106,7 @@ replication:
   topologyKey: kubernetes.io/hostname
   # RollingUpdate restarts one server of every broker at the same time, so replicated sends wait until one has
   # synchronised. With OnDelete, you delete the servers' pods yourself, each when all others are ready.
+  # A server or Sentinel is ready when its readiness probe has passed for 15 s, as with podManagementPolicy Parallel.
   updateStrategy: RollingUpdate
   # Sentinels share the brokers' image, password, certificate, storage class, security contexts, nodeSelector and
   # tolerations. A Sentinel's volume holds its configuration, which includes the password.

@@ -3,25 +3,29 @@ For podManagementPolicy Parallel, whose controller restarts a broker whatever th
 being removed, are doing.
 */}}
 
-{{/*
-The pod template. Kubernetes 1.33 ignores minReadySeconds with Parallel, so the readiness probe must pass for that long.
-That change alone restarts no broker: it waits for another change to the pod.
-*/}}
+{{/* The pod template of brokers without replicas. */}}
 {{- define "flota.parallelPod" -}}
 {{- $fleet := include "flota.fleet" . | fromJson -}}
 {{- $running := dig "spec" "template" dict $fleet.set -}}
-{{- $pod := include "flota.pod" . -}}
-{{- if include "flota.podDiffers" (list $pod $running) -}}
-  {{- $probe := deepCopy (.Values.readinessProbe | default dict) -}}
-  {{- $passes := divf (include "flota.minReadySeconds" .) ($probe.periodSeconds | default 10) | ceil | add1 -}}
-  {{- $_ := set $probe "successThreshold" (max $passes ($probe.successThreshold | default 1)) -}}
-  {{- $values := set (omit .Values "readinessProbe") "readinessProbe" $probe -}}
-  {{- $pod = include "flota.pod" (dict "Values" $values "Release" .Release "Chart" .Chart) -}}
-{{- end -}}
+{{- $pod := include "flota.delayReadiness" (list (include "flota.pod" .) $running) -}}
 {{- if $running -}}
   {{- include "flota.checkParallelUpgrade" (list . $fleet (include "flota.podDiffers" (list $pod $running))) -}}
 {{- end -}}
 {{- $pod -}}
+{{- end -}}
+
+{{/*
+Takes (list YAML RUNNING_TEMPLATE), and gives the pod template. Kubernetes 1.33 ignores minReadySeconds with Parallel, so
+the readiness probe must pass for that long. That change alone restarts no pod: it waits for another change to the pod.
+*/}}
+{{- define "flota.delayReadiness" -}}
+{{- $pod := first . | fromYaml -}}
+{{- if include "flota.podDiffers" . -}}
+  {{- $probe := (first $pod.spec.containers).readinessProbe -}}
+  {{- $passes := divf (include "flota.minReadySeconds" .) ($probe.periodSeconds | default 10) | ceil | add1 -}}
+  {{- $_ := set $probe "successThreshold" (max $passes ($probe.successThreshold | default 1)) -}}
+{{- end -}}
+{{- toYaml $pod -}}
 {{- end -}}
 
 {{/* Takes (list ROOT FLEET POD_CHANGES). Refuses an upgrade that would stop brokers which others must drain into. */}}
@@ -60,7 +64,8 @@ That change alone restarts no broker: it waits for another change to the pod.
 
 {{/*
 Takes (list YAML RUNNING_TEMPLATE), and gives "true" if they differ in more than the API server's defaults. A default that
-is missing here, or a quantity that the server writes differently, counts as a difference and can only cause a refusal.
+is missing here, or a quantity that the server writes differently, counts as a difference. That can only cause a refusal,
+or one rollout for the longer readiness probe.
 */}}
 {{- define "flota.podDiffers" -}}
 {{- $wanted := include "flota.leaves" (list "" (first . | fromYaml)) | splitList "\n" -}}

@@ -48,6 +48,7 @@ host names, Sentinel blocks on DNS and suspends failovers, and a lost node can t
   {{- $terms = append $terms (dict "topologyKey" . "labelSelector" (dict "matchLabels" $.selector)) -}}
   {{- $_ := mergeOverwrite $.pod.spec (dict "affinity" (dict "podAntiAffinity" (dict $required $terms))) -}}
 {{- end -}}
+{{- $running := dig "spec" "template" dict (lookup "apps/v1" "StatefulSet" .root.Release.Namespace .name) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -64,7 +65,7 @@ spec:
     matchLabels:
       {{- toYaml .selector | nindent 6 }}
   template:
-    {{- toYaml .pod | nindent 4 }}
+    {{- include "flota.delayReadiness" (list (toYaml .pod) $running) | nindent 4 }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154 # data.sh assigns the data directory.
 # Saves a snapshot of every broker as DIRECTORY/TIME/STORE_ID.rdb, and puts one onto an empty volume. See docs/backup.md.
 # The backup finds the fleet as a service does. redis-cli gets FLOTA_PASSWORD or FLOTA_PASSWORD_FILE, and FLOTA_TLS_CA,
-# FLOTA_TLS_CERT and FLOTA_TLS_KEY.
+# FLOTA_TLS_CERT and FLOTA_TLS_KEY. FLOTA_BACKUP_OWNER reserves the directory for one fleet.
 #
 # A message that a drain moves can miss the snapshots of both brokers. So a connection to each broker WATCHes its drain marks
 # from before the first snapshot until after the last, which also reveals a drain that was cancelled in between.
@@ -20,6 +20,7 @@ run_backup() {
   require_writable "$1" "mount a volume there"
   configure_backup_client
   lock_data_dir "$(realpath -- "$1")" 0 || fail_backup "another backup is writing to ${1@Q}" "wait until it has ended"
+  reserve_backup_dir
   local name address namespace
   name=$(date --utc +%Y%m%dT%H%M%S.%3NZ) backup_scratch=$data_dir/.partial
   rm -rf "$backup_scratch"
@@ -65,6 +66,20 @@ configure_backup_client() {
   read_file_path cert FLOTA_TLS_CERT
   read_file_path key FLOTA_TLS_KEY
   configure_client "${secret:-${FLOTA_PASSWORD:-}}" "$ca" "$cert" "$key"
+}
+
+# A copy of a fleet has the original's name and store ids, so only the operator can say whose backups these are.
+reserve_backup_dir() {
+  local owner recorded file=$data_dir/.owner
+  read_text owner FLOTA_BACKUP_OWNER
+  if [[ -s $file ]]; then
+    recorded=$(<"$file")
+    [[ $recorded == "$owner" ]] ||
+      fail_backup "${data_dir@Q} holds the backups of ${recorded@Q}, but $(shown FLOTA_BACKUP_OWNER)" \
+        "give this fleet a backup volume of its own; if it replaces that fleet, delete ${file@Q}"
+  elif [[ -n $owner ]]; then
+    echo "$owner" >"$file"
+  fi
 }
 
 # read_roster NAMESPACE: fails unless every member is in service. The first call fills store_of.

@@ -27,6 +27,16 @@ class ReleaseTest(ChartTestCase):
     def wait_for_pods(self, names):
         wait_for(lambda: self.names("pods") == names, lambda: self.kubectl("get", "pods,events"), 180)
 
+    def test_a_second_release_cannot_back_up_to_the_same_claim(self):
+        values = {"replicaCount": 0, "backup": {"existingClaim": "backups"}}
+        self.helm("install", values)
+        with self.assertRaisesRegex(CommandError, "CronJob flota-backup .* a claim of its own"):
+            self.helm("install", values, release="staging")
+        self.helm("install", values | {"backup": {"existingClaim": "other"}}, release="staging")
+        self.helm("upgrade", values)
+        owners = self.kubectl("get", "cronjobs", '--output=jsonpath={..env[?(@.name=="FLOTA_BACKUP_OWNER")].value}')
+        self.assertEqual(owners.split(), [f"{self.namespace}/flota", f"{self.namespace}/staging-flota"])
+
     def test_the_controller_creates_admitted_pods_and_their_claims_outlive_them(self):
         # The longest name, which must still fit into the labels that the controller adds.
         name = "a" * 52

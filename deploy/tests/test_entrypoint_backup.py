@@ -62,6 +62,13 @@ class Backup(BrokerTestCase):
         self.assertFalse(Path(env["FLOTA_DATA_DIR"], "dump.rdb").exists())
         self.assert_refused("number of backups", "24", "backup", self.backups, "0")
 
+    def test_another_fleet_cannot_write_to_the_directory(self):
+        self.env["FLOTA_BACKUP_OWNER"] = "shop/flota"
+        self.assertEqual([self.backup().returncode for _ in range(2)], [0, 0])
+        for owner in ("shop/staging-flota", ""):
+            self.env["FLOTA_BACKUP_OWNER"] = owner
+            self.assert_fails("holds the backups of 'shop/flota'")
+
     def test_a_backup_that_could_miss_messages_fails_and_keeps_the_last_one(self):
         self.assertEqual(self.backup().returncode, 0)
         with self.subTest("a drain in one namespace"):

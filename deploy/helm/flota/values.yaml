@@ -121,6 +121,7 @@ replication:
 # A CronJob that saves a snapshot of every broker. See docs/backup.md.
 backup:
   # The volume claim to write to, which turns backups on. It needs room for keep + 1 backups, and serves one fleet.
+  # Helm lists the CronJobs when you set it, and refuses the claim of another release.
   existingClaim: ""
   schedule: "0 * * * *"
   # The number of backups to keep. Older ones are deleted only after a backup has succeeded.

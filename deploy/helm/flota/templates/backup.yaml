@@ -1,3 +1,12 @@
+{{/* Takes a CronJob or {}, and gives the claim that it writes backups to, if it is one of this chart. */}}
+{{- define "flota.backupClaim" -}}
+{{- if eq (dig "metadata" "labels" "app.kubernetes.io/name" "" .) "flota" -}}
+  {{- range .spec.jobTemplate.spec.template.spec.volumes -}}
+    {{- if eq .name "backup" }}{{ dig "persistentVolumeClaim" "claimName" "" . }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{- /* After `helm upgrade --reuse-values` of an older release, any value can be missing. */ -}}
 {{- $backup := .Values.backup | default dict -}}
 {{- if $backup.existingClaim }}
@@ -8,6 +17,14 @@
 {{- $metadata := dict "name" (print $name "-backup") "namespace" .Release.Namespace "labels" (merge (deepCopy $selector) (include "flota.labels" . | fromYaml)) }}
 {{- if not (include "flota.bootstrapSource" .) }}
 {{- fail "backups need a newer broker image: set image.tag, or add FLOTA_BOOTSTRAP to extraEnv if you reuse the tag" }}
+{{- end }}
+{{- /* The Job checks the volume's owner too, but an image of 0.1.1 records none. */}}
+{{- if ne (lookup "batch/v1" "CronJob" .Release.Namespace $metadata.name | include "flota.backupClaim") $backup.existingClaim }}
+  {{- range (lookup "batch/v1" "CronJob" .Release.Namespace "").items }}
+    {{- if and (eq (include "flota.backupClaim" .) $backup.existingClaim) (ne (dig "metadata" "labels" "app.kubernetes.io/instance" "" .) $.Release.Name) }}
+      {{- fail (printf "the CronJob %s already writes to backup.existingClaim=%s, and this release would delete its backups: give this release a claim of its own, or none" .metadata.name $backup.existingClaim) }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 apiVersion: batch/v1
 kind: CronJob
@@ -46,6 +63,7 @@ spec:
               terminationMessagePolicy: FallbackToLogsOnError
               args: [backup, /backup, {{ $backup.keep | default 24 | int | quote }}]
               env:
+                - {name: FLOTA_BACKUP_OWNER, value: "{{ .Release.Namespace }}/{{ include "flota.name" . }}"}
                 - {name: FLOTA_BOOTSTRAP, value: {{ include "flota.bootstrap" . | quote }}}
                 {{- include "flota.serviceEnv" . | nindent 16 }}
               resources:

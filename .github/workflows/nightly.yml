@@ -28,6 +28,7 @@ jobs:
           - sweep
           - seeds apps
           - release git-install platforms msrv deny
+          - tools releases
     steps:
       - uses: actions/checkout@v5
         with:

@@ -691,6 +691,9 @@ impl Engine {
             self.flush_replicated();
         }
         self.place_calls();
+        if self.brokers.links.may_hurry() {
+            self.hurry_dials();
+        }
         self.monitor_fleet();
         while self.consumers.has_dirty()
             || self.lists.has_dirty()

@@ -80,6 +80,7 @@ conversations! {
     announce_destinations
     backlog_full
     backoff
+    backoff_with_waiting_send
     group_reset_propagates
     rpc_call
     rpc_call_noscript

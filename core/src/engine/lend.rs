@@ -74,6 +74,10 @@ impl Engine {
         (&mut self.brokers.placement, &mut self.caller, cx!(self))
     }
 
+    pub(super) fn lend_links_of_fleet(&mut self) -> (&mut Links, &Fleet, Cx<'_>) {
+        (&mut self.brokers.links, &self.brokers.fleet, cx!(self))
+    }
+
     pub(super) fn lend_bootstrap(&mut self) -> Option<(&mut Bootstrap, Cx<'_>)> {
         Some((self.bootstrap.as_mut()?, cx!(self)))
     }

@@ -84,6 +84,15 @@ impl Engine {
         self.route();
     }
 
+    /// Redials the unavailable members sooner if a send or a call has found no broker.
+    #[cold]
+    pub(super) fn hurry_dials(&mut self) {
+        if self.producer.is_waiting() || self.caller.has_waiting() {
+            let (links, fleet, mut cx) = self.lend_links_of_fleet();
+            links.hurry(|broker| !fleet.is_leaving(broker), &mut cx);
+        }
+    }
+
     /// Holds back the messages of keys that are moving, and releases those whose broker is available.
     fn follow_keys(&mut self) {
         let news = self.brokers.placement.take_key_changes();

@@ -3,7 +3,8 @@
 use core::time::Duration;
 
 use crate::config::Timing;
-use crate::output::UnreadyReason;
+use crate::diagnostic::remedy;
+use crate::output::{Unready, UnreadyReason};
 use crate::rng::Rng;
 use crate::time::Mono;
 
@@ -18,6 +19,18 @@ pub(super) struct Backoff {
 /// The longest delay for a server that is loading or is a replica. It is known to be alive and can become usable at any
 /// moment, so it is retried more often.
 const ALIVE_CAP: Duration = Duration::from_secs(1);
+
+/// While a send waits for a broker, the delay is between this and twice as much.
+const HURRIED: Duration = Duration::from_millis(750);
+
+/// The shorter delay that replaces `delay` while a send waits for a broker. It inherits the jitter of `delay`.
+///
+/// `None` if `delay` is no longer, or if another dial would fail again or add to the server's overload.
+pub(super) fn hurried(delay: Duration, why: &Unready) -> Option<Duration> {
+    let needs_operator = matches!(why.reason, UnreadyReason::Auth | UnreadyReason::Tls | UnreadyReason::NotRedis);
+    let jitter = Duration::from_micros(u64::try_from(delay.as_micros() % HURRIED.as_micros()).ok()?);
+    (delay > 2 * HURRIED && !needs_operator && !remedy::is_maxclients(&why.detail)).then_some(HURRIED + jitter)
+}
 
 impl Backoff {
     pub(super) fn on_ready(&mut self, now: Mono) {
@@ -83,6 +96,23 @@ mod tests {
         at.sort();
         at.dedup_by_key(|delay| delay.as_millis() / 5);
         assert!(at.len() >= 12, "20 clients at {} distinct times", at.len());
+    }
+
+    #[test]
+    fn waiting_sends_spread_their_dials_and_spare_a_server_that_rejects_them() {
+        let delay = |seed, reason, detail: &str| {
+            let mut rng = Rng::new(Seed::from_u64(seed), Purpose::Backoff);
+            let usual = Backoff { attempts: 31, ready_since: None }.after_loss(reason, Mono(0), &Timing::default(), &mut rng);
+            hurried(usual, &Unready { reason, detail: detail.into() })
+        };
+        let mut tenths = [0; 10];
+        for seed in 0..1_000 {
+            let late = delay(seed, UnreadyReason::Refused, "").unwrap() - HURRIED;
+            tenths[usize::try_from(late.as_micros() * 10 / HURRIED.as_micros()).unwrap()] += 1;
+        }
+        assert!(tenths.iter().all(|clients| *clients < 150), "{tenths:?}");
+        assert_eq!(delay(1, UnreadyReason::Auth, ""), None);
+        assert_eq!(delay(1, UnreadyReason::Closed, "ERR max number of clients reached"), None);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::backoff::Backoff;
+use super::backoff::{Backoff, hurried};
 use super::conn::{Phase, Role};
 use super::{Links, POLL, State};
 use crate::diagnostic::remedy;
@@ -93,12 +93,16 @@ impl Links {
         let most = if has_new_password { cx.config.timing.backoff_base } else { most };
         match role {
             Role::Command => {
-                let at = now + link.backoff.after_loss(pace, now, &cx.config.timing, &mut self.rng).min(most);
+                let delay = link.backoff.after_loss(pace, now, &cx.config.timing, &mut self.rng).min(most);
+                match hurried(delay, &why) {
+                    Some(sooner) => self.sooner_dials.insert(broker, now + sooner),
+                    None => self.sooner_dials.remove(&broker),
+                };
                 link.command = None;
                 link.state = State::Down;
                 link.identity_deadline = None;
                 link.full = false;
-                cx.timers.arm(link.timer, at);
+                cx.timers.arm(link.timer, now + delay);
                 cx.effect(Effect::Unready(broker, why));
             }
             Role::Visit => unreachable!("a visit has no broker"),
@@ -113,6 +117,21 @@ impl Links {
                 if phase == Phase::Ready {
                     cx.effect(Effect::ReaderLost { sub, broker, client });
                 }
+            }
+        }
+    }
+
+    /// Whether [`hurry`](Self::hurry) would bring a dial forward.
+    #[inline]
+    pub(crate) fn may_hurry(&self) -> bool {
+        !self.sooner_dials.is_empty()
+    }
+
+    /// Shortens the current backoff of the brokers that are `wanted`, because a send or a call waits for one of them.
+    pub(crate) fn hurry(&mut self, wanted: impl Fn(BrokerId) -> bool, cx: &mut Cx<'_>) {
+        for (broker, at) in core::mem::take(&mut self.sooner_dials) {
+            if let Some(link) = self.links.get(broker).filter(|link| link.command.is_none() && wanted(broker)) {
+                cx.timers.arm_no_later(link.timer, at.max(cx.now.mono));
             }
         }
     }

@@ -71,6 +71,8 @@ pub(crate) struct Links {
     accepts_replicas: bool,
     /// The brokers whose hold may end at the next handshake or loss; see [`succession`].
     held: Vec<BrokerId>,
+    /// When each broker with a long backoff is dialled if a send waits for it.
+    sooner_dials: BTreeMap<BrokerId, Mono>,
 }
 
 /// The connections to one broker.
@@ -150,6 +152,7 @@ impl Links {
             has_replicas: false,
             accepts_replicas: false,
             held: Vec::new(),
+            sooner_dials: BTreeMap::new(),
         }
     }
 
@@ -229,6 +232,7 @@ impl Links {
     pub(crate) fn close(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let detail = || Unready { reason: UnreadyReason::Closed, detail: "the broker left the fleet".to_string() };
         self.hang_up_all(broker, &detail(), cx);
+        self.sooner_dials.remove(&broker);
         if let Some(link) = self.links.remove(broker) {
             cx.timers.remove(link.timer);
             for reader in link.readers {
@@ -471,7 +475,10 @@ impl Links {
         let now = cx.now.mono;
         let conn = self.conns.insert_with(|id| Conn::new(broker, role, cx.timers.register(Timer::Conn(id)), now));
         match role {
-            Role::Command => link.command = Some(conn),
+            Role::Command => {
+                link.command = Some(conn);
+                self.sooner_dials.remove(&broker);
+            }
             Role::Visit => unreachable!("a visit has no broker"),
             Role::Reader(sub) => {
                 if let Some(reader) = link.readers.iter_mut().find(|reader| reader.sub == sub) {

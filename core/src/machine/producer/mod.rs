@@ -502,6 +502,11 @@ impl Producer {
         self.ops.is_empty()
     }
 
+    /// Whether a message is waiting because no broker could take it.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.deadlines.iter().any(|(_, op)| self.ops.contains(*op))
+    }
+
     /// Fails all remaining operations at the end of the shutdown.
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
         self.abandon_replicated(cx);

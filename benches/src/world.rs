@@ -319,6 +319,8 @@ fn usual_answer(conn: ConnId, server: &Endpoint, command: &Command) -> Reply {
         Command::Add(_) => build.bulk(b"1700000000000-0"),
         // The broker is not draining.
         Command::Raw(words) if words.first().is_some_and(|word| **word == *b"EXISTS") => build.int(0),
+        // The handshake's script runs.
+        Command::Raw(words) if words.get(3).is_some_and(|key| key.ends_with(b"streaming:mq:store")) => build.int(0),
         Command::Ack(ack) => build.int(ack.ids.len() as i64),
         Command::Consumers(..) => build.array(0),
         Command::Eval(eval, _) if eval.script == Script::Ensure => {

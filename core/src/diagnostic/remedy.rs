@@ -14,6 +14,11 @@ pub(crate) const NOT_ANNOUNCED: &str = "check the announcers, the fleet name and
 pub(crate) const MAXCLIENTS: &str = "raise maxclients on the server, and its limit on open files (`ulimit -n`) to at \
     least 32 more; or close other connections";
 
+/// How the reason for refusing a sharded server begins.
+pub(crate) const SHARDED: &str = "the server is sharded, and refuses scripts whose keys are in different hash slots";
+/// How the reason for refusing a server like Dragonfly begins.
+pub(crate) const UNDECLARED_KEYS: &str = "the server refuses scripts that use undeclared keys";
+
 /// The code of diagnostics and findings about a lack of file descriptors.
 pub(crate) const OUT_OF_DESCRIPTORS: &str = "out_of_descriptors";
 /// The driver puts this phrase into the text of an error, because `ClosedReason` cannot gain a variant.
@@ -51,6 +56,12 @@ pub(crate) fn for_connection(why: &Unready) -> &'static str {
     match why.reason {
         UnreadyReason::Refused => "check the address and that the server is running",
         UnreadyReason::Timeout => "check the server's load and the network path to it",
+        UnreadyReason::NotRedis if why.detail.starts_with(SHARDED) => {
+            "use a database with one shard: turn clustering off in Redis Cloud, or choose the policy NoCluster in Azure"
+        }
+        UnreadyReason::NotRedis if why.detail.starts_with(UNDECLARED_KEYS) => {
+            "use Redis or Valkey, or start Dragonfly with --default_lua_flags=allow-undeclared-keys"
+        }
         UnreadyReason::NotRedis => "check that the address belongs to a single Redis or Valkey server",
         UnreadyReason::Loading => "wait until the server has loaded its data",
         UnreadyReason::Replica => "use the primary's address, or promote this replica",

@@ -65,6 +65,7 @@ pub(crate) enum Own {
     Info,
     Ping,
     Time,
+    Capability,
     /// `TIME` after the handshake.
     Clock,
     NameStore,

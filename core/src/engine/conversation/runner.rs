@@ -289,7 +289,7 @@ impl Runner {
                 Command::ReadStore => format!("\"{}\"", fact("store").unwrap_or("store-0")),
                 Command::Time => "[1700000000 000000]".into(),
                 Command::Ping => "+PONG".into(),
-                _ if kills_predecessor(command) => ":0".into(),
+                _ if kills_predecessor(command) || checks_capability(command) => ":0".into(),
                 _ => break,
             };
             let sent = wire.unreported;
@@ -592,6 +592,14 @@ fn is_handshake(command: &Command) -> bool {
             | Command::Time
             | Command::Ping
     ) || kills_predecessor(command)
+        || checks_capability(command)
+}
+
+fn checks_capability(command: &Command) -> bool {
+    let (Command::Raw(words), Command::Raw(check)) = (command, crate::machine::link::capability::check()) else {
+        return false;
+    };
+    words.get(1) == check.get(1)
 }
 
 /// Whether this is the `CLIENT KILL` that ends a handshake. Consumers send theirs as [`Command::Kill`].

@@ -2,14 +2,14 @@
 //!
 //! The first round trip is `HELLO 3 [AUTH …] SETNAME …`. If the server does not support it, the connection uses RESP2
 //! with `AUTH` and `CLIENT SETNAME`. `SELECT` follows if the broker has a database number. The last round trip reads
-//! the client id, `INFO`, the store id and the server's time. It ends with `PING`, because `HELLO` succeeds even while
+//! the client id, `INFO`, the store id and the server's time, and checks the [`capability`] to run scripts. It ends with `PING`, because `HELLO` succeeds even while
 //! a server is loading.
 
 use alloc::string::{String, ToString};
 
 use super::clock::{ServerClock, time_ms};
 use super::conn::{Phase, Role, as_replica, read_info, unsupported_mode, unusable_reason};
-use super::{Links, State};
+use super::{Links, State, capability};
 use crate::command::Command;
 use crate::diagnostic::remedy;
 use crate::effect::{Cx, Effect, Own, Route};
@@ -57,6 +57,7 @@ impl Links {
                     conn.facts.get_or_insert_default().store = store.into();
                 }
             }
+            Own::Capability => self.on_capability(id, reply, cx),
             Own::Time => self.on_time(id, reply, cx),
             Own::Clock => self.on_clock(id, reply, cx.now.mono),
             Own::Ping => self.on_pong(id, reply, cx),
@@ -139,6 +140,7 @@ impl Links {
             self.emit(id, name_store, Route::Own(Own::NameStore), cx);
             self.emit(id, Command::ReadStore, Route::Own(Own::Store), cx);
             self.emit(id, Command::Time, Route::Own(Own::Time), cx);
+            self.emit(id, capability::check(), Route::Own(Own::Capability), cx);
             self.emit(id, Command::Ping, Route::Own(Own::Ping), cx);
         }
     }

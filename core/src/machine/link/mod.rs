@@ -11,6 +11,7 @@ mod abandoned;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
 mod backoff;
+pub(crate) mod capability;
 mod clock;
 mod conn;
 mod dialling;

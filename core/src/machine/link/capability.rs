@@ -1,0 +1,40 @@
+//! Refuses a server that looks like a single Redis server, but cannot run Flota's scripts.
+//!
+//! Such a server would store messages that no consumer can read. A sharded database of Redis Cloud or Azure requires the keys
+//! of a script to share a hash slot, and Dragonfly by default refuses keys that a script has not declared.
+
+use alloc::format;
+
+use super::Links;
+use crate::command::Command;
+use crate::diagnostic::remedy::{SHARDED, UNDECLARED_KEYS};
+use crate::effect::Cx;
+use crate::id::ConnId;
+use crate::key;
+use crate::output::UnreadyReason;
+use crate::reply::Reply;
+
+/// Reads an undeclared key, in the namespace of its first key.
+const SCRIPT: &str =
+    "return redis.call('EXISTS', (string.gsub(KEYS[1], 'streaming:mq:store$', 'streaming:mq:draining')))";
+
+/// A script that changes nothing. Its two keys are in different hash slots.
+pub(crate) fn check() -> Command {
+    Command::script(SCRIPT, &[key::STORE.into(), key::ROSTER.into()], &[])
+}
+
+impl Links {
+    /// Handles the reply to [`check`]. Other errors, such as those of an ACL or a busy server, say nothing about the server's
+    /// capabilities, and have their own reports.
+    pub(super) fn on_capability(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some((cause, error)) = reply.error().and_then(|error| Some((cause(error.text())?, error))) else { return };
+        self.fail(id, UnreadyReason::NotRedis, &format!("{cause} ({})", error.text()), cx);
+    }
+}
+
+fn cause(error: &str) -> Option<&'static str> {
+    let error = error.to_ascii_lowercase();
+    let has = |phrases: &[&str]| phrases.iter().any(|phrase| error.contains(phrase));
+    let is_sharded = has(&["crossslot", "cross slot", "same slot", "same node", "non local key"]);
+    is_sharded.then_some(SHARDED).or(has(&["undeclared"]).then_some(UNDECLARED_KEYS))
+}

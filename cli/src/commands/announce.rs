@@ -2,6 +2,7 @@
 
 mod address;
 mod contents;
+mod continuity;
 mod destinations;
 mod dns;
 mod drain;

@@ -88,6 +88,7 @@ pub(super) const FAMILIES: &[(&str, Owner, Fate)] = &[
     ("streaming:mq:store", Owner::Broker, Fate::Left),
     ("streaming:mq:draining", Owner::Broker, Fate::Left),
     ("streaming:mq:roster", Owner::Broker, Fate::Left),
+    ("streaming:mq:counted", Owner::Broker, Fate::Left),
     ("streaming:mq:overdraft", Owner::Broker, Fate::Left),
     ("streaming:mq:probe:CLIENT:SERIAL", Owner::Broker, Fate::Left),
     ("streaming:mq:reordering:STREAM", Owner::Broker, Fate::Left),

@@ -48,6 +48,7 @@ pub(super) struct Roster {
 struct Writer {
     fleet: Client,
     entries: watch::Receiver<Entries>,
+    losses: watch::Sender<Entries>,
     what: Announce,
     /// The end of the drain on stop, in Unix milliseconds.
     stopping_until: watch::Sender<Option<u64>>,
@@ -57,7 +58,8 @@ impl Roster {
     /// `fleet` is a client of all brokers.
     pub(super) fn start(fleet: Client, server: &Server, what: &Announce) -> Self {
         let stopping_until = watch::Sender::new(None);
-        let writer = Arc::new(Writer { fleet, entries: server.roster_entries(), what: what.clone(), stopping_until });
+        let (entries, losses) = (server.roster_entries(), server.losses());
+        let writer = Arc::new(Writer { fleet, entries, losses, what: what.clone(), stopping_until });
         Self { task: tokio::spawn(writer.clone().run()).abort_handle(), writer }
     }
 
@@ -107,6 +109,7 @@ impl Writer {
             let (entries, brokers) = (self.entries(), ready(&self.fleet.fleet()));
             let mut current = (entries.clone(), brokers.clone());
             current.0.iter_mut().for_each(|(_, entry)| entry.counted_ms = 0);
+            self.write_losses(!brokers.is_empty()).await;
             if written.as_ref() != Some(&current) || written_at.elapsed() >= REFRESH {
                 let result = self.write(&entries).await;
                 (written, written_at) = (Some(current), Instant::now());
@@ -125,6 +128,13 @@ impl Writer {
                 changed = self.fleet.until(|fleet| ready(fleet) != brokers) => if changed.is_err() { return },
             }
         }
+    }
+
+    /// The brokers that store a record pass it on. A failure is reported with the next count.
+    async fn write_losses(&self, has_broker: bool) {
+        let mut losses = if has_broker { self.losses.send_replace(Vec::new()) } else { Vec::new() };
+        losses.iter_mut().for_each(|(_, entry)| entry.address = self.what.advertise.clone());
+        let _ = self.write(&losses).await;
     }
 
     fn entries(&self) -> Entries {

@@ -16,11 +16,12 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use super::contents::Contents;
+use super::continuity::Continuity;
 use super::role::Replica;
 use super::roster::{self, Entries};
 use crate::error::Failure;
 use crate::fleet::{any_ready, why_unready};
-use crate::output::{total, wall_ms};
+use crate::output::{count, total, wall_ms};
 
 /// How long an administrative call waits for a connection.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -36,13 +37,17 @@ pub(super) struct Server {
     others: Mutex<BTreeMap<KeySpace, Client>>,
     /// The roster entries from the last count.
     entries: watch::Sender<Entries>,
+    continuity: Mutex<Continuity>,
+    /// The roster entries for lost messages that have not been written yet.
+    losses: watch::Sender<Entries>,
 }
 
 impl Server {
     /// `options` must have `url` as their only broker.
     pub(super) async fn connect(url: BrokerUrl, options: Options) -> Result<Self, Failure> {
         let own = connect_quietly(options.clone()).await?;
-        Ok(Self { url, options, own, others: Mutex::default(), entries: watch::Sender::default() })
+        let (others, continuity, entries, losses) = Default::default();
+        Ok(Self { url, options, own, others, entries, continuity, losses })
     }
 
     pub(super) fn url(&self) -> &BrokerUrl {
@@ -105,6 +110,16 @@ impl Server {
                 Err(error) => return Err(fail(error)),
             }
         }
+        let loss = self.continuity.lock().await.check(&self.own, contents.messages(), &entries).await;
+        if loss.messages > 0 {
+            tracing::error!(
+                code = "messages_lost",
+                "{} has lost its data or gone back to a snapshot, and about {} with it; send them again",
+                self.address(),
+                count(loss.messages, "unprocessed message")
+            );
+        }
+        self.losses.send_modify(|losses| losses.extend(loss.records));
         self.entries.send_replace(entries);
         Ok(contents)
     }
@@ -123,6 +138,11 @@ impl Server {
 
     pub(super) fn roster_entries(&self) -> watch::Receiver<Entries> {
         self.entries.subscribe()
+    }
+
+    /// The receiver takes out the entries that it writes.
+    pub(super) fn losses(&self) -> watch::Sender<Entries> {
+        self.losses.clone()
     }
 
     /// Why the server cannot be used.

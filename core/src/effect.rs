@@ -82,6 +82,10 @@ pub(crate) enum Effect {
     Restarted(BrokerId),
     /// A broker that has completed its handshake and is held may become ready or be refused now.
     Review(BrokerId),
+    /// A broker's command connection has logged in: decide whether its server is admitted.
+    LoggedIn(BrokerId),
+    /// A broker may have lost its data: read its store id again.
+    CheckStore(BrokerId),
     /// A broker became ready.
     Ready(BrokerId),
     /// A broker became unready.

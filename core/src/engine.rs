@@ -6,6 +6,7 @@
 #![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
 
 mod access;
+mod admission;
 mod announcing;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;

@@ -270,6 +270,10 @@ mutants! {
     OnlySeedsPolled, "only-seeds-polled", "a client follows the roster only at its bootstrap addresses";
     MissingReplicaIgnored, "missing-replica-ignored", "a new client uses a listed primary at once although it lacks a replica";
     ExpiredNotVisited, "expired-not-visited", "a client never returns to a listed broker that has expired";
+    StrangerAdmitted, "stranger-admitted", "any server at a listed address counts as the listed broker";
+    InheritedRosterFollowed, "inherited-roster-followed", "a reader follows the roster of a restored snapshot";
+    InheritedRosterKept, "inherited-roster-kept", "an announcer keeps the roster of a restored snapshot";
+    DepartedStoreUnchecked, "departed-store-unchecked", "a departed broker is read whatever its store id is";
     BrakeWithoutEvidence, "brake-without-evidence", "a failing worker pauses although no other worker succeeds";
     SuspectsOverlap, "suspects-overlap", "suspected poison messages of different subscriptions run together";
     LastAttemptShared, "last-attempt-shared", "the last attempt after a crash runs beside other jobs";

@@ -9,6 +9,7 @@
 
 mod copy;
 mod listing;
+mod origin;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ use core::cmp::Reverse;
 use self::copy::Count;
 pub(crate) use self::copy::RosterCopy;
 pub(crate) use self::listing::{Listing, State};
+pub(crate) use self::origin::OwnEntry;
 use crate::announce::Keys;
 use crate::command::Command;
 use crate::config::{Endpoint, Network};

@@ -151,6 +151,7 @@ fn log_diagnostic(args: &AnnounceArgs, what: &Announce, to: &Destinations, diagn
         ),
         "broker_unready" => log(&format!("not announcing: {diagnostic}")),
         "risky_setting" => tracing::warn!(code = diagnostic.code(), "{diagnostic}"),
+        "roster_discarded" => log(&diagnostic.to_string()),
         _ => {}
     }
 }

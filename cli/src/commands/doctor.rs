@@ -90,16 +90,15 @@ async fn examine(args: &DoctorArgs) -> Outcome {
 /// This client's warnings about brokers that it does not use.
 fn roster_warnings(mut diagnostics: Diagnostics) -> impl Iterator<Item = Line> {
     let queued = std::iter::from_fn(move || diagnostics.next().now_or_never()?);
-    queued.filter(|warning| ["roster_entry_refused", "bootstrap_unlisted"].contains(&warning.code())).map(|warning| {
-        Line {
-            level: Level::Warn,
-            code: warning.code(),
-            broker: None,
-            topic: None,
-            group: None,
-            message: warning.message().into(),
-            hint: warning.remedy().unwrap_or_default().into(),
-        }
+    let codes = ["roster_entry_refused", "bootstrap_unlisted", "roster_inherited", "address_reused"];
+    queued.filter(move |warning| codes.contains(&warning.code())).map(|warning| Line {
+        level: Level::Warn,
+        code: warning.code(),
+        broker: warning.broker().filter(|_| warning.code() != "roster_entry_refused").map(ToString::to_string),
+        topic: None,
+        group: None,
+        message: warning.message().into(),
+        hint: warning.remedy().unwrap_or_default().into(),
     })
 }
 

@@ -1,5 +1,7 @@
 //! Suggested actions for connection failures and error replies.
 
+use super::Diagnostic;
+use crate::config::Endpoint;
 use crate::output::{Unready, UnreadyReason};
 use crate::reply::ErrorClass;
 
@@ -18,6 +20,15 @@ pub(crate) const MAXCLIENTS: &str = "raise maxclients on the server, and its lim
 pub(crate) const SHARDED: &str = "the server is sharded, and refuses scripts whose keys are in different hash slots";
 /// How the reason for refusing a server like Dragonfly begins.
 pub(crate) const UNDECLARED_KEYS: &str = "the server refuses scripts that use undeclared keys";
+
+/// How the reason for refusing a server that has taken a broker's address begins.
+pub(crate) const STRANGER: &str = "the server at this address does not have the broker's data";
+/// How the reason for not following an inherited roster begins.
+pub(crate) const INHERITED: &str = "the server has the roster of another server, as after a restore";
+pub(crate) const DISCARD_INHERITED: &str = "run `flota announce --bootstrap` beside the server, or add it with `flota roster \
+    add`; both delete that roster. For a separate fleet, give them no address of the original fleet";
+const REUSED: &str = "if the server belongs to another fleet, or the broker is gone for good, run `flota roster remove` \
+    with this address; otherwise start the server's announcer, and check its bootstrap addresses";
 
 /// The code of diagnostics and findings about a lack of file descriptors.
 pub(crate) const OUT_OF_DESCRIPTORS: &str = "out_of_descriptors";
@@ -46,6 +57,15 @@ pub(crate) fn is_protected_mode(text: &str) -> bool {
     text.starts_with("DENIED") && text.contains("protected mode")
 }
 
+/// Whether a connection has reached a server that is not the expected broker.
+pub(crate) fn is_stranger(why: &Unready) -> bool {
+    why.detail.starts_with(STRANGER)
+}
+
+pub(crate) fn address_reused(address: &Endpoint, message: &str) -> Diagnostic {
+    Diagnostic::warning("address_reused", message).with_broker(address.clone()).with_remedy(REUSED)
+}
+
 pub(crate) fn for_connection(why: &Unready) -> &'static str {
     if let Some(remedy) = for_descriptors(&why.detail) {
         return remedy;
@@ -54,6 +74,8 @@ pub(crate) fn for_connection(why: &Unready) -> &'static str {
         return MAXCLIENTS;
     }
     match why.reason {
+        UnreadyReason::Refused if is_stranger(why) => REUSED,
+        UnreadyReason::Refused if why.detail.starts_with(INHERITED) => DISCARD_INHERITED,
         UnreadyReason::Refused => "check the address and that the server is running",
         UnreadyReason::Timeout => "check the server's load and the network path to it",
         UnreadyReason::NotRedis if why.detail.starts_with(SHARDED) => {

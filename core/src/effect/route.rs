@@ -33,6 +33,8 @@ pub(crate) enum Route {
     Receipt(BrokerId),
     /// A poll of the roster. Its key gets no namespace.
     Roster(RosterTag),
+    /// A read that decides whether a new connection has reached the listed broker. Its key gets no namespace.
+    Admission(RosterTag),
     /// A comparison of brokers with equal store ids.
     Duplicate(DuplicateTag),
     /// A topic subscription.
@@ -73,6 +75,10 @@ pub(crate) enum Own {
     Identity,
     Lineage,
     StoreAgain,
+    /// The store id before the admission.
+    SameStore,
+    /// The store id of a ready server.
+    StoreCheck,
     Poll,
     ProbeWritten,
     ReaderStore,
@@ -85,15 +91,44 @@ pub(crate) enum Own {
 /// Identifies a command on the roster. `is_confined`: it is the namespace's roster, and not the one that all share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RosterTag {
-    Digest { is_confined: bool },
-    Read { is_confined: bool },
-    Repair { is_confined: bool },
+    /// `GET` of the store id, outside all namespaces or in this one.
+    Store {
+        is_confined: bool,
+    },
+    /// `HGET` of the server's own listing.
+    Entry {
+        is_confined: bool,
+    },
+    Digest {
+        is_confined: bool,
+    },
+    Read {
+        is_confined: bool,
+    },
+    Repair {
+        is_confined: bool,
+    },
+    /// An announcer deletes the entries that its server has inherited.
+    Discard {
+        is_confined: bool,
+    },
+    /// `INFO replication`, which may prove that the server is a listed one or its replica.
+    Lineage,
+    /// The write of a probe key, for the same purpose.
+    Probe,
 }
 
 impl RosterTag {
     pub(crate) fn is_confined(self) -> bool {
-        let (Self::Digest { is_confined } | Self::Read { is_confined } | Self::Repair { is_confined }) = self;
-        is_confined
+        match self {
+            Self::Store { is_confined }
+            | Self::Entry { is_confined }
+            | Self::Digest { is_confined }
+            | Self::Read { is_confined }
+            | Self::Repair { is_confined }
+            | Self::Discard { is_confined } => is_confined,
+            Self::Lineage | Self::Probe => false,
+        }
     }
 }
 

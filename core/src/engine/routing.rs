@@ -92,6 +92,11 @@ impl Engine {
                 links.review(broker, &mut cx);
             }
             Effect::Forget(broker) => self.on_forget(broker),
+            Effect::LoggedIn(broker) => self.on_logged_in(broker),
+            Effect::CheckStore(broker) => {
+                let (links, mut cx) = self.lend_links();
+                links.check_store(broker, &mut cx);
+            }
             Effect::Ready(broker) => self.on_ready(broker),
             Effect::Unready(broker, why) => self.on_unready(broker, why),
             Effect::Replica(broker, replica) => self.on_replica(broker, *replica),
@@ -241,7 +246,7 @@ impl Engine {
     fn on_ready(&mut self, broker: BrokerId) {
         let Some(facts) = self.brokers.links.facts(broker).cloned() else { return };
         let Some(at) = self.brokers.links.endpoint(broker).cloned() else { return };
-        self.follow_roster(|bootstrap, _| bootstrap.on_ready(broker, at.clone()));
+        self.follow_roster(|bootstrap, _| bootstrap.on_ready(broker, at.clone(), &facts.store));
         let uptime = facts.uptime(self.now.mono);
         let mut identity = Identity::new(facts.store, facts.run_id.clone(), at.clone());
         let (fleet, mut cx) = self.lend_fleet();
@@ -397,6 +402,7 @@ impl Engine {
                 draining.on_answer(broker, &reply, &mut cx);
             }
             Route::Roster(tag) => self.follow_roster(|bootstrap, cx| bootstrap.on_poll_reply(broker, tag, &reply, cx)),
+            Route::Admission(tag) => self.on_admission_reply(broker, tag, &reply),
             Route::Receipt(lost) => self.on_receipt(lost, &reply),
             Route::Consumer(sub, answer) => {
                 let (consumers, mut cx) = self.lend_consumers();
@@ -490,6 +496,7 @@ impl Engine {
             | Route::Journal
             | Route::Draining
             | Route::Roster(_)
+            | Route::Admission(_)
             | Route::Duplicate(_)
             | Route::Announcer
             | Route::Listeners

@@ -4,6 +4,8 @@
 //! departure only takes the broker out of the send rotation: it may slow sends, but must not stop consumption. A process
 //! that reads nothing forgets the broker once it has been empty for `Timing::drain`.
 //!
+//! A server with another store id counts as unreachable, because it may belong to another fleet (`engine/admission.rs`).
+//!
 //! An unreachable broker is forgotten at once if it was empty, and after `Timing::forget` otherwise. But one that sent no
 //! `down` and outlived its departure is probably just unheard, so it is redialled for `Timing::drain`.
 

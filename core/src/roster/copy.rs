@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::Listing;
 use crate::command::Command;
 use crate::config::Endpoint;
+use crate::name::fnv1a;
 use crate::reply::Reply;
 
 const SCRIPT: &str = include_str!("../scripts/listings.lua");
@@ -27,6 +28,26 @@ pub(super) struct Count {
     pub(super) ms: u64,
     pub(super) is_member: bool,
     pub(super) is_stopping: bool,
+    /// A hash of the store id.
+    pub(super) store: u64,
+}
+
+/// One count, as it is stored.
+#[derive(Debug)]
+pub(super) struct StoredCount {
+    pub(super) store: String,
+    pub(super) address: Endpoint,
+    /// The store has neither left nor been drained.
+    pub(super) is_live: bool,
+    value: String,
+}
+
+impl StoredCount {
+    /// The value that says that nothing announces the store at `address`. Any other copy of the count overrules it.
+    fn unannounced(&self, address: &Endpoint) -> Option<String> {
+        let [ms, state, _, _, rest] = self.value.splitn(5, ' ').collect::<Vec<_>>()[..] else { return None };
+        Some(format!("{} {state} {address} 0 {rest}", ms.parse::<u64>().ok()?.saturating_sub(1)))
+    }
 }
 
 /// The entries of one copy, whether or not they can be trusted.
@@ -35,6 +56,7 @@ pub(crate) struct RosterCopy {
     /// One address can have a listing in several fleets.
     listings: BTreeMap<Endpoint, Vec<Listing>>,
     counts: BTreeMap<Endpoint, Count>,
+    stored_counts: Vec<StoredCount>,
     malformed: BTreeMap<Bytes, Bytes>,
     is_listed: bool,
     digest: Option<String>,
@@ -55,6 +77,11 @@ impl RosterCopy {
     /// Reads only the [digest](Self::digest).
     pub(crate) fn read_digest(key: &str) -> Command {
         Command::words(["HGET", key, DIGEST])
+    }
+
+    /// Reads only the entry that has the address and the fleet of `listing`.
+    pub(crate) fn read_entry(key: &str, listing: &Listing) -> Command {
+        Command::words(["HGET", key, &listing.field()])
     }
 
     /// Parses the reply to a read or a repair. Returns `None` if it is not a hash.
@@ -108,6 +135,10 @@ impl RosterCopy {
         self.counts.iter().map(|(address, count)| (address, *count))
     }
 
+    pub(super) fn stored_counts(&self) -> &[StoredCount] {
+        &self.stored_counts
+    }
+
     /// The fields of the entries that cannot be read, shortened and escaped.
     pub(super) fn malformed(&self) -> impl Iterator<Item = String> {
         self.malformed.keys().map(|field| format!("\"{}\"", field[..field.len().min(SHOWN_BYTES)].escape_ascii()))
@@ -128,8 +159,20 @@ impl RosterCopy {
         let mut changes: Vec<[Bytes; 3]> = news.map(|it| [it.field().into(), old(it), it.value().into()]).collect();
         changes.extend(obsolete.map(|it| [it.field().into(), old(it), Bytes::new()]));
         changes.extend((is_listed && !self.is_listed).then(|| [LISTED, "", "1"].map(Bytes::from)));
-        let args = [String::from(key).into()].into_iter();
-        (!changes.is_empty()).then(|| Command::binary_script(SCRIPT, &[], args.chain(changes.into_iter().flatten())))
+        (!changes.is_empty()).then(|| change(key, changes))
+    }
+
+    /// The command that makes an [inherited](Self::is_inherited) copy lead nowhere, on the server with this address and store id.
+    /// The counts stay, so that the doctor names the stores that do not return.
+    pub(crate) fn discard(&self, key: &str, address: &Endpoint, store: &str) -> Command {
+        let listings = self.listings().map(|it| [it.field(), it.value(), String::new()]);
+        let marks = [(LISTED, "1"), (DIGEST, self.digest().unwrap_or_default())];
+        let marks = marks.map(|(field, value)| [field.into(), value.into(), String::new()]);
+        let counts = self.stored_counts.iter().filter(|it| it.is_live || it.store == store).filter_map(|it| {
+            let address = if it.store == store { address } else { &it.address };
+            Some([it.store.clone(), it.value.clone(), it.unannounced(address)?])
+        });
+        change(key, listings.chain(marks).chain(counts).map(|change| change.map(Bytes::from)).collect())
     }
 
     fn add(&mut self, field: &str, value: &str) -> Option<()> {
@@ -141,25 +184,39 @@ impl RosterCopy {
                 let listing = Listing::decode(field, value)?;
                 self.listings.entry(listing.address().clone()).or_default().push(listing);
             }
-            _ => self.add_count(value)?,
+            _ => self.add_count(field, value)?,
         }
         Some(())
     }
 
     /// An address has one count for each store that it has had. It is a member if one of them is.
-    fn add_count(&mut self, value: &str) -> Option<()> {
+    fn add_count(&mut self, store: &str, value: &str) -> Option<()> {
         let mut words = value.split(' ');
-        let (ms, state, address): (u64, _, _) =
+        let (ms, state, address): (u64, _, Endpoint) =
             (words.next()?.parse().ok()?, words.next()?, words.next()?.parse().ok()?);
         let is_stopping = state.starts_with("stopping:");
         let is_member = is_stopping || state == "member";
         // An announcer that stops beside a broker with messages leaves a count with the interval 0.
         let is_announced = words.next()? != "0";
         (is_member || matches!(state, "drained" | "left")).then(|| {
-            let count = self.counts.entry(address).or_default();
+            let count = self.counts.entry(address.clone()).or_default();
+            if (is_member && is_announced, ms) >= (count.is_member, count.ms) {
+                count.store = fnv1a(store.as_bytes());
+            }
             count.ms = count.ms.max(ms);
             count.is_member |= is_member && is_announced;
             count.is_stopping |= is_stopping;
+            self.stored_counts.push(StoredCount {
+                store: store.into(),
+                address,
+                is_live: is_member,
+                value: value.into(),
+            });
         })
     }
+}
+
+/// Each change is a field, its expected value and its new value.
+fn change(key: &str, changes: Vec<[Bytes; 3]>) -> Command {
+    Command::binary_script(SCRIPT, &[], [String::from(key).into()].into_iter().chain(changes.into_iter().flatten()))
 }

@@ -108,7 +108,7 @@ impl Listing {
         self.state
     }
 
-    /// The store id, while an announcer lists the broker. `None` if an operator has added it.
+    /// The store id that the broker's announcer has listed. `None` if an operator has written the listing.
     pub(crate) fn store(&self) -> Option<&str> {
         Some(self.store.as_str()).filter(|store| *store != NONE)
     }

@@ -17,6 +17,11 @@ impl Probe {
         Self(alloc::format!("streaming:mq:probe:{process}:{serial}"))
     }
 
+    /// For a connection that does not add the namespace's `prefix` by itself.
+    pub(crate) fn in_namespace(self, prefix: &str) -> Self {
+        Self([prefix, &self.0].concat())
+    }
+
     pub(crate) fn write(&self) -> Command {
         Command::script(WRITE, &[self.0.as_str().into()], &[])
     }

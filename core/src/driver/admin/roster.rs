@@ -90,12 +90,17 @@ impl Admin {
     /// Writes an entry to the [roster](Self::roster) on the available brokers, and repairs their copies of the other entries.
     /// `namespace` is the full name of the namespace that the entry describes, whichever the client uses.
     ///
+    /// If the entry's broker has the roster of another address, as after a restore, that roster is discarded first.
+    ///
     /// # Errors
     ///
     /// The first error, if a broker that was ready did not store the entry. The other brokers have stored it.
     pub async fn update_roster(&self, namespace: Option<&str>, entry: &RosterEntry) -> Result<(), Error> {
         let key = KeySpace { database: None, namespace: namespace.map(String::from) }.key(ROSTER);
         let now_ms = self.now_ms().await?;
+        for own in self.ready_in(&self.client.fleet()).iter().filter(|it| it.info.address == entry.address) {
+            own.discard_inherited(&key, &entry.store_id).await?;
+        }
         let written = self.edit_roster(&key, Some(&entry.address), |roster| {
             let known = roster.get(&entry.store_id);
             let is_overruled = entry.state.has_departed() && known.is_some_and(|it| it.counted_ms >= entry.counted_ms);
@@ -103,7 +108,10 @@ impl Admin {
             // A server that restarts without persistence has a new store id, and nothing is lost with the old one.
             let is_replaced = |other: &&RosterEntry| {
                 let is_empty = other.state != RosterState::Left && other.unprocessed == 0;
-                other.address == entry.address && other.store_id != entry.store_id && is_empty
+                other.address == entry.address
+                    && other.store_id != entry.store_id
+                    && is_empty
+                    && other.counted_ms <= entry.counted_ms
             };
             roster.entries().filter(is_replaced).map(|it| it.departed(RosterState::Left, now_ms)).chain([own]).collect()
         });
@@ -112,7 +120,7 @@ impl Admin {
 
     /// Adds a broker that has no announcer to the [roster](Self::roster), so that clients with
     /// [bootstrap addresses](crate::options::Options::bootstrap) use it. It leaves with a [drain](Self::drain). A replica
-    /// that is added is used after its promotion.
+    /// that is added is used after its promotion. A server that was restored from a snapshot loses the roster in that snapshot.
     ///
     /// This client must be connected to the fleet and to the broker, for example by having it in
     /// [`Config::brokers`](crate::config::Config::brokers).
@@ -132,6 +140,7 @@ impl Admin {
         if found.is_none() && !self.client.inspect().await?.fleet.iter().any(is_replica) {
             return Err(Error::NoSuchBroker(address.clone()));
         }
+        self.discard_inherited_rosters(address).await?;
         let is_announced = |it: &&Listing| matches!(it.state(), State::Up | State::Replica) && it.store().is_some();
         self.edit_listing(address, true, |known| known.filter(is_announced).is_none().then_some(State::Up)).await?;
         let Some((store_id, unprocessed)) = found else { return Ok(()) };
@@ -230,9 +239,16 @@ impl Admin {
             broker.read(lua(include_str!("scripts/roster.lua"), &[], args), Roster::parse).await
         };
         let copies = join_all(brokers.iter().map(|broker| run(broker, Vec::new())).collect()).await;
-        let all: Roster = copies.iter().flatten().flat_map(Roster::entries).cloned().collect();
+        // A copy that does not name its server may be inherited, until that server's announcer has written to it.
+        let is_unclaimed = |broker: &Broker, copy: &Roster| {
+            let address = &broker.info.address;
+            own.is_some_and(|own| own != address) && !copy.entries().any(|entry| entry.address == *address)
+        };
+        let read = || brokers.iter().zip(&copies).filter_map(|(broker, copy)| Some((broker, copy.as_ref().ok()?)));
+        let claimed = || read().filter(|(broker, copy)| !is_unclaimed(broker, copy));
+        let all: Roster = claimed().flat_map(|(_, copy)| copy.entries()).cloned().collect();
         let is_trusted = |broker: &Broker| broker.is_trusted() || own == Some(&broker.info.address);
-        let trusted = brokers.iter().zip(&copies).filter(|(broker, _)| is_trusted(broker)).flat_map(|(_, copy)| copy);
+        let trusted = claimed().filter(|(broker, _)| is_trusted(broker)).map(|(_, copy)| copy);
         let trusted: Roster = trusted.flat_map(Roster::entries).cloned().collect();
         let is_vouched_for = |it: &&RosterEntry| {
             trusted.get(&it.store_id).is_some_and(|known| known.address == it.address && !known.state.has_departed())
@@ -240,9 +256,13 @@ impl Admin {
         let members = all.entries().filter(is_vouched_for).take(MAX_MEMBERS);
         let departed = all.entries().filter(|entry| entry.state.has_departed());
         let merged: Roster = members.chain(departed).cloned().chain(edit(&all)).collect();
-        let write = async |(broker, copy): (&Broker, Result<Roster, Error>)| match merged.changes_for(&copy?) {
-            changes if changes.is_empty() => Ok(()),
-            changes => run(broker, changes).await.map(drop),
+        let write = async |(broker, copy): (&Broker, Result<Roster, Error>)| {
+            let copy = copy?;
+            let mut changes = merged.changes_for(&copy);
+            if is_unclaimed(broker, &copy) {
+                changes.retain(|[store, _]| merged.get(store).is_none_or(|entry| entry.address != broker.info.address));
+            }
+            if changes.is_empty() { Ok(()) } else { run(broker, changes).await.map(drop) }
         };
         join_all(brokers.iter().zip(copies).map(write).collect()).await.into_iter().collect()
     }

@@ -106,7 +106,8 @@ impl Runner {
         let options = crate::options::Options::new(config);
         // `wait` must not stop at the timer of stalls that are not shown.
         let options = if self.stalls_shown { options } else { options.stall_after(Duration::MAX) };
-        let (watched, first) = Watched::new(options, self.seed);
+        let (mut watched, first) = Watched::new(options, self.seed);
+        watched.engine.skip_store_rechecks();
         self.watched = Some(watched);
         first.iter().map(|output| self.show(output)).collect()
     }

@@ -7,14 +7,19 @@
 //! An announcer connects to no member. It polls its own server, and visits all others: at once when it changes a listing, and
 //! otherwise slowly.
 //!
+//! No copy is merged before the [`admission`] of its server, which keeps two fleets apart.
+//!
 //! Listings have no heartbeat, so no clock decides on membership. Each client expires the members that it cannot reach.
 
+mod admission;
 mod exchange;
 mod own;
 mod peer;
 mod polls;
+mod proof;
 mod reports;
 mod spread;
+mod trust;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -24,21 +29,23 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
+pub(crate) use self::admission::Admission;
 use self::own::Own;
 use self::peer::{Pace, Peer};
 use self::polls::{POLL, Polls};
+use self::proof::Proof;
 use self::reports::Reports;
 use self::spread::Spread;
 use crate::announce::Keys;
 use crate::config::Endpoint;
-use crate::effect::{Cx, Effect, RosterTag, Standing, Timer};
+use crate::effect::{Cx, Effect, Standing, Timer};
 use crate::id::BrokerId;
 use crate::key::ROSTER;
 use crate::mutant::Mutant;
 use crate::options::Options;
 use crate::output::Unready;
 use crate::rng::{Purpose, Rng, Seed};
-use crate::roster::{Listing, MAX_MEMBERS, Membership, RosterCopy, State};
+use crate::roster::{Listing, MAX_MEMBERS, Membership, State};
 use crate::time::Mono;
 use crate::timers::{TimerSlot, Timers};
 
@@ -65,6 +72,7 @@ pub(crate) struct Bootstrap {
     /// Present in an announcer.
     own: Option<Own>,
     spread: Spread,
+    proof: Proof,
     /// The key of the namespace's roster. It is used where the ACL denies the shared one, or that is empty.
     confined_key: Option<String>,
     reports: Reports,
@@ -84,6 +92,7 @@ impl Bootstrap {
             polls: Polls::default(),
             own: options.config().announce.as_ref().map(|_| Own::default()),
             spread: Spread::default(),
+            proof: Proof::default(),
             confined_key: prefix.map(|prefix| format!("{prefix}{ROSTER}")),
             reports: Reports::default(),
             repairs_from: Mono::default(),
@@ -122,9 +131,10 @@ impl Bootstrap {
         }
     }
 
-    pub(crate) fn on_ready(&mut self, broker: BrokerId, address: Endpoint) {
-        if self.own.is_none() {
-            self.peers.get_mut(&address).into_iter().for_each(Peer::on_answered);
+    pub(crate) fn on_ready(&mut self, broker: BrokerId, address: Endpoint, store: &str) {
+        match &mut self.own {
+            Some(own) => own.on_connected(store),
+            None => self.peers.get_mut(&address).into_iter().for_each(Peer::on_answered),
         }
         self.polls.add(broker, address);
         self.may_postpone = true;
@@ -166,6 +176,7 @@ impl Bootstrap {
             peer.visit().is_some() || self.membership.state(at).is_some() || self.seed_of(at).is_some()
         });
         self.peers = peers;
+        self.ask_witnesses(cx);
         let next = expiry.min(self.poll(cx)).min(self.start_visits(cx));
         cx.timers.arm(self.timer, next.max(soon));
     }
@@ -236,12 +247,19 @@ impl Bootstrap {
     /// The connected brokers whose copy is trusted. A broker that is merely announced is not among them, or a forged datagram
     /// could bring entries into the roster.
     fn polled(&self) -> impl Iterator<Item = (BrokerId, &Endpoint)> {
-        self.polls.ready().filter(|(_, at)| self.own.is_some() || self.peers.get(at).is_some_and(Peer::is_member))
+        self.polls.ready().filter(|(_, at)| match &self.own {
+            Some(own) => own.address().is_some(),
+            None => self.peers.get(at).is_some_and(Peer::is_member),
+        })
     }
 
     /// Starts the visits that are due. Returns the time of the next one.
     fn start_visits(&mut self, cx: &mut Cx<'_>) -> Mono {
         let (now, is_cut_off) = (cx.now.mono, self.own.is_none() && self.polled().next().is_none());
+        // Clients would take a server for a stranger if other copies listed it before its own does.
+        if self.own.as_ref().is_some_and(Own::is_storing) && self.polled().next().is_some() {
+            return Mono::NEVER;
+        }
         let wanted = self.to_visit(is_cut_off, cx);
         for address in self.spread.next(&wanted, self.own.as_ref().and_then(Own::address)) {
             self.peers.get_mut(&address).into_iter().for_each(Peer::hurry);
@@ -260,15 +278,17 @@ impl Bootstrap {
             };
             due.extend(self.peers.get(&address).map(|peer| (peer.next_visit(pace), address)));
         }
+        due.retain(|(_, address)| !self.proof.is_asking(address));
         due.sort();
         for (at, address) in due {
             if at > now {
                 return at;
             }
+            let (tag, command) = self.read_store(self.polls.is_confined());
             let Some(peer) = self.peers.get_mut(&address).filter(|_| room > 0) else { break };
             room -= 1;
-            peer.begin_visit(RosterTag::Read { is_confined: false }, &mut self.rng);
-            cx.effect(Effect::Visit(Box::new((address, Some(RosterCopy::read(ROSTER))))));
+            peer.begin_visit(tag, &mut self.rng);
+            cx.effect(Effect::Visit(Box::new((address, Some(command)))));
         }
         Mono::NEVER
     }

@@ -5,8 +5,11 @@ use core::time::Duration;
 
 use super::peer::Peer;
 use super::{Bootstrap, wall_ms};
+use crate::command::Command;
 use crate::config::Endpoint;
-use crate::effect::Cx;
+use crate::diagnostic::Diagnostic;
+use crate::effect::{Cx, RosterTag};
+use crate::mutant::Mutant;
 use crate::roster::{Listing, RosterCopy, State};
 use crate::time::Mono;
 
@@ -29,6 +32,11 @@ pub(super) struct Own {
     replica_of: Option<String>,
     changed_at: Mono,
     corrected_at: Option<Mono>,
+    /// The server's store id, until its copy has been checked for inherited entries. Its data changes only with a new connection,
+    /// and a check at each poll would make two announcers of one server delete each other's listings.
+    unchecked: Option<String>,
+    /// The broker has just come up, and no exchange with its own server has ended since.
+    is_storing: bool,
 }
 
 impl Own {
@@ -38,6 +46,18 @@ impl Own {
 
     pub(super) fn is_at(&self, address: &Endpoint) -> bool {
         self.address() == Some(address)
+    }
+
+    pub(super) fn on_connected(&mut self, store: &str) {
+        self.unchecked = Some(store.into());
+    }
+
+    pub(super) fn is_storing(&self) -> bool {
+        self.is_storing
+    }
+
+    pub(super) fn on_polled(&mut self) {
+        self.is_storing = false;
     }
 
     /// Whether the broker has joined lately, so that other brokers may not know of it.
@@ -50,8 +70,9 @@ impl Bootstrap {
     /// The announcer announces its broker at `address`.
     pub(crate) fn on_up(&mut self, address: &Endpoint, store: &str, cx: &Cx<'_>) {
         if let Some(own) = self.own.as_mut().filter(|own| own.store.as_deref() != Some(store)) {
-            let (at, id) = (Some(address.clone()), Some(store.into()));
-            *own = Own { address: at, store: id, changed_at: cx.now.mono, ..Own::default() };
+            let (at, id, unchecked) = (Some(address.clone()), Some(store.into()), own.unchecked.take());
+            *own =
+                Own { address: at, store: id, changed_at: cx.now.mono, unchecked, is_storing: true, ..Own::default() };
             self.membership.set(address, State::Up, Some(store), wall_ms(cx));
             self.spread(true, cx);
         }
@@ -63,10 +84,12 @@ impl Bootstrap {
         let Some(own) = &mut self.own else { return };
         let is_new_replica = replica_of.is_some() && own.replica_of.as_deref() != replica_of;
         own.replica_of = replica_of.map(String::from);
-        if own.store.take().is_some() || is_new_replica {
-            own.changed_at = cx.now.mono;
+        let store = own.store.take();
+        if store.is_some() || is_new_replica {
+            (own.changed_at, own.is_storing) = (cx.now.mono, false);
             let state = if is_new_replica { State::Replica } else { State::Down };
-            self.membership.set(own.address.get_or_insert_with(|| address.clone()), state, replica_of, wall_ms(cx));
+            let address = own.address.get_or_insert_with(|| address.clone());
+            self.membership.set(address, state, replica_of.or(store.as_deref()), wall_ms(cx));
             self.spread(true, cx);
         }
     }
@@ -76,6 +99,24 @@ impl Bootstrap {
         let is_busy = |peer: &Peer| peer.visit().is_some() && peer.error().is_none();
         self.own.as_ref().is_some_and(|own| own.address.is_some() && now.since(own.changed_at) < FLUSH)
             && (self.polls.is_waiting() || self.spread.is_waiting() || self.peers.values().any(is_busy))
+    }
+
+    /// The command that deletes what an announcer's server has inherited with another server's data, if its `copy` has that.
+    /// The broker then finds its fleet through the bootstrap addresses. `tag` identifies the command that has returned the copy.
+    pub(super) fn discard_inherited(&mut self, copy: &RosterCopy, tag: RosterTag, cx: &mut Cx<'_>) -> Option<Command> {
+        let (key, own) = (String::from(self.key(tag.is_confined())), self.own.as_mut()?);
+        let (address, store) = (own.address.as_ref()?, own.unchecked.as_deref()?);
+        let name = self.membership.listing(address).map(Listing::name);
+        let is_inherited = copy.is_inherited(core::slice::from_ref(address), Some(store), name);
+        if let RosterTag::Discard { .. } = tag {
+            let message = "deleted the roster that the server had from another address; the broker joins the fleet of its \
+                           bootstrap addresses";
+            cx.report(Diagnostic::info("roster_discarded", message).with_broker(address.clone()));
+        } else if is_inherited && !cx.mutant(Mutant::InheritedRosterKept) {
+            return Some(copy.discard(&key, address, store));
+        }
+        own.unchecked = None;
+        None
     }
 
     /// Corrects the own listing after a merge of `copy`.
@@ -120,7 +161,8 @@ impl Bootstrap {
         // Only announcers judge members: they are few, and close to the brokers.
         let judge = self.own.as_ref().filter(|own| !own.is_at(address)).and_then(|own| own.store.as_deref());
         // After a failover or a change of address, this broker has the other's data.
-        let is_gone = silence >= if listing.store() == judge { LOST_AFTER } else { GONE_AFTER };
+        let is_gone = silence >= if listing.store() == judge { LOST_AFTER } else { GONE_AFTER }
+            || peer.trust().doubted_for(cx.now.mono) >= cx.config.timing.forget;
         match listing.state() {
             State::Drained if silence >= cx.config.timing.forget => self.amend(address, State::Left, 0, cx),
             // Nothing counts the messages of a broker without an announcer, so every new client must notice its absence.

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use super::trust::Trust;
 use crate::diagnostic::remedy;
 use crate::effect::{RosterTag, Standing};
 use crate::output::{Unready, UnreadyReason};
@@ -39,6 +40,7 @@ pub(super) struct Peer {
     version: Option<u64>,
     standing: Standing,
     presence: Presence,
+    trust: Trust,
 }
 
 /// Whether the server at a bootstrap address is in the roster.
@@ -61,7 +63,16 @@ impl Peer {
             version: None,
             standing: Standing::Withdrawn,
             presence: Presence::Listed,
+            trust: Trust::default(),
         }
+    }
+
+    pub(super) fn trust(&self) -> &Trust {
+        &self.trust
+    }
+
+    pub(super) fn trust_mut(&mut self) -> &mut Trust {
+        &mut self.trust
     }
 
     // ---- membership ----
@@ -115,6 +126,9 @@ impl Peer {
             && !remedy::is_maxclients(&why.detail);
         self.silent_since = is_silent.then(|| self.silent_since.unwrap_or(now));
         self.is_reachable &= !is_silent || self.is_member();
+        if is_silent && !remedy::is_stranger(why) {
+            self.trust.on_silent();
+        }
     }
 
     pub(super) fn on_left_out(&mut self) {
@@ -186,6 +200,7 @@ impl Peer {
 
     pub(super) fn begin_visit(&mut self, tag: RosterTag, rng: &mut Rng) {
         (self.visit, self.is_urgent) = (Some(tag), false);
+        self.trust.forget_store();
         self.pause.1 = u32::try_from(rng.between(50, 100)).unwrap_or(100);
     }
 

@@ -97,6 +97,10 @@ impl Polls {
         self.digest = digest.map(String::from);
     }
 
+    pub(super) fn is_confined(&self) -> bool {
+        self.is_confined
+    }
+
     /// Sets whether polls read the namespace's roster.
     pub(super) fn set_confined(&mut self, is_confined: bool) {
         self.is_confined = is_confined;

@@ -20,7 +20,8 @@ use crate::time::Mono;
 const WARN_EVERY: Duration = Duration::from_secs(60);
 /// The most addresses that one warning explains.
 const NAMED: usize = 5;
-const NAME: &str = "pass the fleet's name with --name (REDIS_BROADCAST_NAME)";
+const NAME: &str = "if that is your fleet, pass its name with --name (for `flota recur`, --fleet-name) or \
+    REDIS_BROADCAST_NAME; otherwise keep your name, and correct the bootstrap addresses";
 const JOIN: &str = "run `flota announce --bootstrap` beside each server, or add it with `flota roster add`";
 
 #[derive(Default)]
@@ -116,9 +117,15 @@ impl Bootstrap {
         let lacks_key =
             !own.is_signed() && self.membership.listings().any(|it| it.is_signed() && it.state() == State::Up);
         let (difference, remedy) = match self.reports.mismatch {
-            _ if lacks_key => ("sign their roster entries", "pass --announce-key-file"),
+            _ if lacks_key => (
+                "sign their roster entries",
+                "if they are your fleet, pass --announce-key-file; otherwise correct the bootstrap addresses",
+            ),
             Some((_, Refusal::OtherName)) => ("have another fleet name", NAME),
-            Some(_) => ("do not sign with this announcer's key", "give every announcer the same key and --bootstrap"),
+            Some(_) => (
+                "do not sign with this announcer's key",
+                "if they are your fleet, give every announcer the same key and --bootstrap; otherwise correct the bootstrap addresses",
+            ),
             None => return None,
         };
         let message = format!("other brokers {difference}, so clients may use only a part of the fleet");
@@ -153,13 +160,17 @@ fn explain(why: Refusal, (count, first): &(usize, String)) -> (String, &'static 
         Refusal::OtherName => ("it has another fleet name", NAME),
         Refusal::NotAllowed => (
             "it is not an IP address in the allowed networks",
-            "widen --allow, add the address to --bootstrap, or use `flota roster remove`",
+            "if it is a broker of your fleet, widen --allow or add it to --bootstrap; otherwise use `flota roster remove`",
         ),
         Refusal::Unsigned => (
             "it is not signed",
-            "give its announcer the key and --bootstrap, repeat `flota roster add` with the key, or use `flota roster remove`",
+            "if it is a broker of your fleet, give its announcer the key and --bootstrap, or repeat `flota roster add` with the \
+             key; otherwise use `flota roster remove`",
         ),
-        Refusal::BadSignature => ("its signature is invalid", "compare the key files, or use `flota roster remove`"),
+        Refusal::BadSignature => (
+            "its signature is invalid",
+            "if it is a broker of your fleet, compare the key files; otherwise use `flota roster remove`",
+        ),
         Refusal::Full => ("the roster has too many entries", "remove dead brokers with `flota roster remove`"),
     };
     let more = if *count > 1 { format!(", and {} more like it", count - 1) } else { String::new() };

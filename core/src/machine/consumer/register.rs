@@ -6,7 +6,8 @@ use core::time::Duration;
 use super::streams::is_retry_stream;
 use super::{Consumer, Deliveries, Task};
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::{Cx, TopicTag};
+use crate::diagnostic::Diagnostic;
+use crate::effect::{Cx, Effect, TopicTag};
 use crate::key::{self, Key};
 use crate::mutant::Mutant;
 use crate::op::{PartitionsDiffer, Start};
@@ -304,14 +305,42 @@ impl Consumer {
 
     /// Writes the store id again if it is missing. The command that deleted a stream or group, such as `FLUSHALL`, may
     /// have deleted the id too. The broker would then get a new id after its next restart, and the messages in flight
-    /// would be treated as belonging to a lost store.
+    /// would be treated as belonging to a lost store. A departed broker may have been wiped for another fleet, so it is only
+    /// checked.
     pub(super) fn restore_store_id(&self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at).filter(|reader| !reader.session.identity().store_id().is_empty())
         else {
             return;
         };
+        if reader.session.is_departed() {
+            return reader.broker.into_iter().for_each(|broker| cx.effect(Effect::CheckStore(broker)));
+        }
         let restore = Command::words(["SET", key::STORE, reader.session.identity().store_id(), "NX"]);
         self.command(at, restore, TopicTag::StoreId, cx);
+    }
+
+    /// Reports the loss if this consumer is the first to notice that the store id was missing.
+    pub(super) fn on_store_id_restored(&self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        if let Reply::Status(_) = reply {
+            self.report_loss(at, "the broker's data was deleted, for example by FLUSHALL", cx);
+        }
+    }
+
+    pub(super) fn on_rejoined(&self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        if *reply == Reply::Int(-1) {
+            self.report_loss(
+                at,
+                &alloc::format!("a stream of topic {} was deleted or evicted", self.spec.topic.name()),
+                cx,
+            );
+        }
+    }
+
+    fn report_loss(&self, at: u32, cause: &str, cx: &mut Cx<'_>) {
+        let loss =
+            Diagnostic::error("messages_lost", alloc::format!("{cause}, so any messages that waited there are lost"));
+        let broker = self.readers.get(at).map(|reader| reader.session.endpoint().clone());
+        cx.report(loss.with_broker(broker).with_remedy("send them again, or restore a backup on a new broker"));
     }
 
     /// Registers, first restoring the group's position. If a stream that was read has lost only its group, the group

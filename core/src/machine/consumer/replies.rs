@@ -16,7 +16,8 @@ impl Consumer {
         match tag {
             TopicTag::Ensure => self.on_ensured(at, reply, cx),
             // If the script did not recreate the group, the `ensure` script after it does.
-            TopicTag::Rejoin => {}
+            TopicTag::Rejoin => self.on_rejoined(at, reply, cx),
+            TopicTag::StoreId => self.on_store_id_restored(at, reply, cx),
             TopicTag::PartitionCount => self.on_partition_count(at, reply, cx),
             TopicTag::Read => self.on_read(at, reply, deliveries, cx),
             TopicTag::Payloads => self.on_payloads(at, reply, deliveries, cx),
@@ -52,7 +53,7 @@ impl Consumer {
             TopicTag::Tick => self.on_tick(at, reply, cx),
             TopicTag::Kill => self.on_killed(at, matches!(reply, Reply::Int(_)), cx),
             TopicTag::Leave => self.on_left(at, cx),
-            TopicTag::Reap | TopicTag::Enlist | TopicTag::StoreId | TopicTag::CountDelivery | TopicTag::Dedupe(_) => {}
+            TopicTag::Reap | TopicTag::Enlist | TopicTag::CountDelivery | TopicTag::Dedupe(_) => {}
         }
     }
 

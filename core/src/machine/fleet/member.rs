@@ -202,6 +202,17 @@ impl Member {
         self.locations().any(Location::is_pinned)
     }
 
+    /// Whether datagrams keep the current address in the fleet.
+    pub(crate) fn is_announced(&self) -> bool {
+        !self.location.guids.is_empty()
+    }
+
+    /// Whether the server at the current address was announced after `at`, or by an announcer that the last handshake had not
+    /// seen.
+    pub(crate) fn is_announced_since(&self, at: Mono) -> bool {
+        self.last_up > at || (self.location.run.is_some() && !self.location.verified)
+    }
+
     /// Whether the member has departed and therefore receives no sends.
     pub(crate) fn is_leaving(&self) -> bool {
         self.state != State::Present

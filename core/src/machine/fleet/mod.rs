@@ -358,7 +358,6 @@ impl Fleet {
         }
     }
 
-    #[cfg(test)]
     pub(crate) fn member(&self, broker: BrokerId) -> Option<&Member> {
         self.members.get(broker)
     }

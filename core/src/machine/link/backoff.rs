@@ -27,7 +27,8 @@ const HURRIED: Duration = Duration::from_millis(750);
 ///
 /// `None` if `delay` is no longer, or if another dial would fail again or add to the server's overload.
 pub(super) fn hurried(delay: Duration, why: &Unready) -> Option<Duration> {
-    let needs_operator = matches!(why.reason, UnreadyReason::Auth | UnreadyReason::Tls | UnreadyReason::NotRedis);
+    let needs_operator = matches!(why.reason, UnreadyReason::Auth | UnreadyReason::Tls | UnreadyReason::NotRedis)
+        || remedy::is_stranger(why);
     let jitter = Duration::from_micros(u64::try_from(delay.as_micros() % HURRIED.as_micros()).ok()?);
     (delay > 2 * HURRIED && !needs_operator && !remedy::is_maxclients(&why.detail)).then_some(HURRIED + jitter)
 }
@@ -102,7 +103,8 @@ mod tests {
     fn waiting_sends_spread_their_dials_and_spare_a_server_that_rejects_them() {
         let delay = |seed, reason, detail: &str| {
             let mut rng = Rng::new(Seed::from_u64(seed), Purpose::Backoff);
-            let usual = Backoff { attempts: 31, ready_since: None }.after_loss(reason, Mono(0), &Timing::default(), &mut rng);
+            let usual =
+                Backoff { attempts: 31, ready_since: None }.after_loss(reason, Mono(0), &Timing::default(), &mut rng);
             hurried(usual, &Unready { reason, detail: detail.into() })
         };
         let mut tenths = [0; 10];

@@ -38,6 +38,8 @@ pub(crate) enum Role {
 pub(crate) enum Phase {
     ExpectConnect,
     ExpectHello,
+    /// A command connection waits for the [admission](super::admission) of its server.
+    ExpectAdmission,
     ExpectFacts,
     /// A read connection is not yet known to reach the command connection's server.
     ExpectProof,
@@ -332,7 +334,9 @@ impl Conn {
             }
             (Phase::Ready, Some(_)) | (Phase::ExpectProof, _) => self.progress + timing.response,
             (Phase::ExpectConnect, _) if self.stage == DialStage::Resolving => self.dialled + LOOKUP_TIMEOUT,
-            (Phase::ExpectConnect | Phase::ExpectHello | Phase::ExpectFacts, _) => self.dialled + timing.connect,
+            (Phase::ExpectConnect | Phase::ExpectHello | Phase::ExpectAdmission | Phase::ExpectFacts, _) => {
+                self.dialled + timing.connect
+            }
         };
         self.suspect_deadline.map_or(usual, |suspect_deadline| suspect_deadline.min(usual))
     }

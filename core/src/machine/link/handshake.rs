@@ -1,7 +1,7 @@
 //! The connection handshake.
 //!
 //! The first round trip is `HELLO 3 [AUTH …] SETNAME …`. If the server does not support it, the connection uses RESP2
-//! with `AUTH` and `CLIENT SETNAME`. `SELECT` follows if the broker has a database number. The last round trip reads
+//! with `AUTH` and `CLIENT SETNAME`. `SELECT` follows if the broker has a database number, and then the [`admission`]. The last round trip reads
 //! the client id, `INFO`, the store id and the server's time, and checks the [`capability`] to run scripts. It ends with `PING`, because `HELLO` succeeds even while
 //! a server is loading.
 
@@ -9,7 +9,7 @@ use alloc::string::{String, ToString};
 
 use super::clock::{ServerClock, time_ms};
 use super::conn::{Phase, Role, as_replica, read_info, unsupported_mode, unusable_reason};
-use super::{Links, State, capability};
+use super::{Links, State, admission, capability};
 use crate::command::Command;
 use crate::diagnostic::remedy;
 use crate::effect::{Cx, Effect, Own, Route};
@@ -65,6 +65,8 @@ impl Links {
             Own::Visit => self.on_visit_reply(id, reply, cx),
             Own::Lineage => self.on_lineage(id, reply, cx),
             Own::StoreAgain => self.on_store_again(id, reply, cx),
+            Own::SameStore => self.on_same_store(id, reply, cx),
+            Own::StoreCheck => self.on_store_checked(id, reply, cx),
         }
     }
 
@@ -115,7 +117,7 @@ impl Links {
         conn.enter(Phase::ExpectFacts, cx.now.mono);
         let broker = conn.broker;
         match self.database(broker) {
-            0 => self.ask_facts(id, cx),
+            0 => self.on_logged_in(id, cx),
             database => {
                 let select = Command::Raw(["SELECT".into(), database.to_string().into()].into());
                 self.emit(id, select, Route::Own(Own::Select), cx);
@@ -124,10 +126,18 @@ impl Links {
     }
 
     fn on_selected(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
-        let Reply::Error(error) = reply else { return self.ask_facts(id, cx) };
+        let Reply::Error(error) = reply else { return self.on_logged_in(id, cx) };
         let database = self.conns.get(id).map_or(0, |conn| self.database(conn.broker));
         let detail = alloc::format!("cannot select database {database}: {error}");
         self.fail(id, refusal_reason(error.class()), &detail, cx);
+    }
+
+    fn on_logged_in(&mut self, id: ConnId, cx: &mut Cx<'_>) {
+        let Some(conn) = self.conns.get_mut(id).filter(|conn| conn.role == Role::Command) else {
+            return self.ask_facts(id, cx);
+        };
+        conn.enter(Phase::ExpectAdmission, cx.now.mono);
+        cx.effect(Effect::LoggedIn(conn.broker));
     }
 
     /// Sends the last round trip of the handshake. A read connection needs only its client id and the run id.
@@ -246,6 +256,10 @@ impl Links {
         if link.facts.run_id != facts.run_id || facts.run_id.is_empty() {
             link.loaded = 0;
         }
+        if let Some(warning) = admission::store_replaced(&link.endpoint, &link.facts.store, &facts.store) {
+            cx.report(warning);
+        }
+        link.admission.on_ready(cx.now.mono);
         link.clock = ServerClock::new(facts.clock_offset_ms);
         link.facts = facts;
         link.state = State::Ready;

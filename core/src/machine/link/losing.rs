@@ -98,6 +98,7 @@ impl Links {
                     Some(sooner) => self.sooner_dials.insert(broker, now + sooner),
                     None => self.sooner_dials.remove(&broker),
                 };
+                link.admission.set_restart(false);
                 link.command = None;
                 link.state = State::Down;
                 link.identity_deadline = None;
@@ -150,7 +151,7 @@ impl Links {
         let broker = conn.broker;
         let mut has_abandoned = false;
         for (route, sent) in conn.drain() {
-            has_abandoned |= sent && !matches!(route, Route::Own(_));
+            has_abandoned |= sent && !matches!(route, Route::Own(_) | Route::Admission(_));
             let sent = sent && !cx.mutant(Mutant::OrphansUnsent);
             if !matches!(route, Route::Own(_) | Route::Discard) {
                 cx.effects.push_back(Effect::Orphan { broker, route, sent });
@@ -186,6 +187,7 @@ impl Links {
         self.hang_up_all(broker, &why, cx);
         let Some(link) = self.links.get_mut(broker) else { return };
         link.backoff = Backoff::default();
+        link.admission.set_restart(true);
         cx.timers.disarm(link.timer);
         self.dial(broker, Role::Command, cx);
     }

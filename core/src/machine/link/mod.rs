@@ -8,6 +8,7 @@
 //! come, and whether the command may have reached the server.
 
 mod abandoned;
+mod admission;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
 mod backoff;
@@ -70,6 +71,8 @@ pub(crate) struct Links {
     /// Some server has been seen to have or to be a replica.
     has_replicas: bool,
     accepts_replicas: bool,
+    /// Whether store ids are read again periodically. Scripted tests turn this off.
+    rechecks_stores: bool,
     /// The brokers whose hold may end at the next handshake or loss; see [`succession`].
     held: Vec<BrokerId>,
     /// When each broker with a long backoff is dialled if a send waits for it.
@@ -85,6 +88,7 @@ struct Link {
     state: State,
     readers: Vec<Reader>,
     abandoned: abandoned::Abandoned,
+    admission: admission::Admission,
     backoff: Backoff,
     /// Fires for the next dial, the next poll of a refusing server, the end of a hold, or the deadline of an identity check.
     timer: TimerSlot,
@@ -152,6 +156,7 @@ impl Links {
             started,
             has_replicas: false,
             accepts_replicas: false,
+            rechecks_stores: true,
             held: Vec::new(),
             sooner_dials: BTreeMap::new(),
         }
@@ -167,6 +172,11 @@ impl Links {
         Self { accepts_replicas, ..self }
     }
 
+    #[cfg(test)]
+    pub(crate) fn skip_store_rechecks(&mut self) {
+        self.rechecks_stores = false;
+    }
+
     /// Connects to a new member.
     pub(crate) fn open(&mut self, broker: BrokerId, endpoint: Endpoint, access: Access, cx: &mut Cx<'_>) {
         let link = Link {
@@ -176,6 +186,7 @@ impl Links {
             state: State::Down,
             readers: Vec::new(),
             abandoned: abandoned::Abandoned::default(),
+            admission: admission::Admission::default(),
             backoff: Backoff::default(),
             timer: cx.timers.register(Timer::Link(broker)),
             facts: Facts::default(),
@@ -404,6 +415,7 @@ impl Links {
         self.check_deadline(id, cx);
         self.keep_alive(id, cx);
         self.renew_login(id, cx);
+        self.recheck_store(id, cx);
     }
 
     /// Closes a connection whose deadline has passed, or sends `PING` if it is an idle command connection.
@@ -427,7 +439,7 @@ impl Links {
                 let detail = dialling::timeout_detail(conn.stage());
                 self.fail(id, UnreadyReason::Timeout, detail, cx);
             }
-            (Phase::ExpectHello | Phase::ExpectFacts, _) => {
+            (Phase::ExpectHello | Phase::ExpectAdmission | Phase::ExpectFacts, _) => {
                 self.fail(id, UnreadyReason::Timeout, "connected, but the handshake timed out", cx);
             }
             (Phase::Ready | Phase::ExpectProof, _) => {
@@ -513,7 +525,7 @@ impl Links {
         conn.push(&command, route, cx.now.mono);
         // After the push, so that a script that is sent again after `NOSCRIPT` is not prefixed twice.
         if let Some(namespace) = &mut self.namespace
-            && !matches!(route, Route::Roster(_) | Route::Own(Own::Visit))
+            && !matches!(route, Route::Roster(_) | Route::Admission(_) | Route::Own(Own::Visit))
         {
             conn.expect_names(namespace.add_prefix(&mut command));
         }

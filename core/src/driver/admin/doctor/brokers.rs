@@ -50,8 +50,10 @@ pub(super) fn unlisted(snapshot: &Snapshot, listed: &[Endpoint], commands: &Comm
         };
         let message = format!("the broker is in the roster and {held}, but is not among the given brokers");
         let remove = commands.flota("roster remove", &[&entry.address.to_string()], &[]);
-        let hint =
-            format!("start it again or list it; --bootstrap checks every member. If it is gone for good, run {remove}");
+        let hint = format!(
+            "if it belongs to this fleet, start it again or list it; --bootstrap checks every member. If it is gone for \
+                 good, or this fleet is a restored copy of its fleet, run {remove}"
+        );
         Finding::new(if names_fleet { Level::Error } else { Level::Warn }, "broker_vanished", message, hint)
             .on(&BrokerSnapshot::at(entry.address.clone()))
     };
@@ -162,7 +164,7 @@ fn vanished(broker: &BrokerSnapshot, now_ms: u64, commands: &Commands) -> Findin
     };
     let hint = format!(
         "start the server with its data and its announcer; {} shows its error. If it is gone for good, send its messages \
-         again and {forget}",
+         again and {forget}. Do only the latter if this fleet is a restored copy of the broker's",
         commands.doctor_on(&address)
     );
     Finding::new(level, "broker_vanished", format!("{message} ({cause})"), hint)

@@ -78,17 +78,38 @@ impl Admin {
         self.client.report(warning.with_broker(address.clone()));
     }
 
+    /// Discards the inherited rosters that [`add_to_roster`](Self::add_to_roster) would merge: those of the new server, and of
+    /// unlisted bootstrap servers. A fixed list may know a member by an unlisted address.
+    pub(super) async fn discard_inherited_rosters(&self, new: &Endpoint) -> Result<(), Error> {
+        let seeds = self.client.admin_shared().options.bootstrap_addresses();
+        let is_candidate =
+            |it: &&Broker| it.info.address == *new || (!it.info.is_static && seeds.contains(&it.info.address));
+        for broker in self.ready_in(&self.client.fleet()).iter().filter(is_candidate) {
+            let store = broker.store().await?;
+            unless_refused(broker.discard_inherited(ROSTER, &store).await)?;
+            broker.discard_inherited(&self.own_roster(), &store).await?;
+        }
+        Ok(())
+    }
+
     /// Copies the listings on the broker at `address` to the namespace's roster at `key`, for the users whose ACL allows no
-    /// other key.
+    /// other key. Every member gets them, because a client admits a server only if it has its own listing.
     pub(super) async fn mirror_listings(&self, key: &str, address: &Endpoint) -> Result<(), Error> {
         let is_wanted = key != ROSTER && self.client.admin_shared().options.bootstraps();
-        let broker =
-            self.ready_in(&self.client.fleet()).into_iter().find(|it| is_wanted && it.info.address == *address);
-        let Some(broker) = broker else { return Ok(()) };
+        let brokers = self.ready_in(&self.client.fleet());
+        let Some(broker) = brokers.iter().find(|it| is_wanted && it.info.address == *address) else { return Ok(()) };
         let mut membership = Membership::new(self.rules().map_err(|why| broker.refused(&why))?);
-        let copy = broker.read(RosterCopy::read_by_script(key), RosterCopy::parse).await?;
         membership.merge(&broker.listings(true).await?.1, 0);
-        broker.repair(&membership, key, &copy).await
+        let mirror = async |to: &Broker| {
+            let copy = to.read(RosterCopy::read_by_script(key), RosterCopy::parse).await?;
+            // Only its own announcer can tell whether another server has inherited listings that do not name it.
+            let is_unclaimed =
+                to.info.address != *address && copy.has_listings() && copy.version_of(&to.info.address).is_none();
+            if is_unclaimed { Ok(()) } else { to.repair(&membership, key, &copy).await }
+        };
+        let members =
+            brokers.iter().filter(|it| it.info.address == *address || membership.listing(&it.info.address).is_some());
+        join_all(members.map(mirror).collect()).await.into_iter().collect()
     }
 
     /// Fails if the key file cannot be read.
@@ -113,6 +134,16 @@ impl Broker {
             Some(shared) => Ok(shared),
             None => read(self.admin.own_roster()).await,
         }
+    }
+
+    /// Discards the roster at `key` if it was written for another address. `store` is this broker's store id.
+    pub(super) async fn discard_inherited(&self, key: &str, store: &str) -> Result<(), Error> {
+        let (address, copy) =
+            (&self.info.address, self.read(RosterCopy::read_by_script(key), RosterCopy::parse).await?);
+        if copy.is_inherited(core::slice::from_ref(address), Some(store), None) {
+            self.read(copy.discard(key, address, store), RosterCopy::parse).await?;
+        }
+        Ok(())
     }
 
     fn refused(&self, why: &str) -> Error {

@@ -4,6 +4,7 @@
 //! are in `model`.
 
 mod model;
+mod two_fleets;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

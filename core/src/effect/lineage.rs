@@ -39,7 +39,7 @@ impl Lineage {
             has_backlog: number("repl_backlog_active") == Some(1),
             is_replica: info.is_replica(),
             offset: number("master_repl_offset").unwrap_or(0),
-            replicas: info.fields().filter_map(online_replica).collect(),
+            replicas: info.replicas().filter_map(online_replica).collect(),
         }
     }
 
@@ -75,9 +75,8 @@ impl Lineage {
     }
 }
 
-/// Parses a line such as `slave0:ip=10.0.0.6,port=6379,state=online,offset=14,lag=0`.
-fn online_replica((name, value): (&str, &str)) -> Option<(Arc<str>, u64)> {
-    name.strip_prefix("slave")?;
+/// Parses a value such as `ip=10.0.0.6,port=6379,state=online,offset=14,lag=0`.
+fn online_replica(value: &str) -> Option<(Arc<str>, u64)> {
     let field = |name| Info::part(value, name);
     let offset = field("offset").filter(|_| field("state") == Some("online"))?.parse().ok()?;
     Some((format!("{}:{}", field("ip")?, field("port")?).into(), offset))

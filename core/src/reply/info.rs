@@ -49,6 +49,29 @@ impl<'a> Info<'a> {
         self.field("role") == Some("slave")
     }
 
+    /// The value of each replica's line, such as `ip=10.0.0.6,port=6379,state=online,offset=14,lag=0`. Backups are left out.
+    pub fn replicas(self) -> impl Iterator<Item = &'a str> {
+        self.fields().filter_map(Self::replica)
+    }
+
+    /// The value of a field, if it describes a replica other than a backup.
+    pub(crate) fn replica((name, value): (&'a str, &'a str)) -> Option<&'a str> {
+        (is_listed_replica(name) && !is_backup(value)).then_some(value)
+    }
+
+    /// `connected_slaves` among these fields, without the backups.
+    #[cfg(feature = "std")]
+    pub(crate) fn count_replicas(fields: impl Iterator<Item = (&'a str, &'a str)>) -> Option<u64> {
+        let (mut connected, mut backups) = (None, 0);
+        for (name, value) in fields {
+            if name == "connected_slaves" {
+                connected = value.parse::<u64>().ok();
+            }
+            backups += u64::from(is_listed_replica(name) && is_backup(value));
+        }
+        Some(connected?.saturating_sub(backups))
+    }
+
     /// The bytes that count against `maxmemory`.
     #[must_use]
     pub fn used_memory(self) -> Option<u64> {
@@ -73,6 +96,15 @@ impl<'a> Info<'a> {
     }
 }
 
+fn is_listed_replica(name: &str) -> bool {
+    name.strip_prefix("slave").is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
+/// Redis lists `redis-cli --rdb` as a replica with port 0. It confirms no write, and cannot be promoted.
+fn is_backup(replica: &str) -> bool {
+    Info::part(replica, "port") == Some("0")
+}
+
 fn text(line: &[u8]) -> Option<&str> {
     core::str::from_utf8(line.strip_suffix(b"\r").unwrap_or(line)).ok()
 }
@@ -89,5 +121,16 @@ mod tests {
         assert!(info.fields().map(|(name, _)| name).eq(["used_memory_rss", "used_memory", "db3"]));
         assert_eq!((info.used_memory(), info.max_memory()), (Some(7), None));
         assert!(info.databases().eq([(3, 2)]));
+    }
+
+    #[test]
+    fn a_backup_is_not_among_the_replicas() {
+        let info = Info::new(
+            "connected_slaves:2\r\nslave_priority:100\r\nslave0:ip=10.0.0.9,port=0,state=online\r\n\
+             slave1:ip=10.0.0.6,port=6379,state=online\r\n",
+        );
+        assert!(info.replicas().eq(["ip=10.0.0.6,port=6379,state=online"]));
+        #[cfg(feature = "std")]
+        assert_eq!(Info::count_replicas(info.fields()), Some(1));
     }
 }

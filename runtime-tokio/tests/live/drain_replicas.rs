@@ -125,6 +125,45 @@ async fn a_backup_is_not_a_lost_replica() {
     assert_eq!(within(drain.move_idle()).await, Ok(250));
 }
 
+/// Asks for a copy as `redis-cli --rdb` does. The server lists the connection as a replica until it is dropped.
+async fn start_backup(server: &Redis) -> std::net::TcpStream {
+    let mut backup = std::net::TcpStream::connect(server.address).unwrap();
+    std::io::Write::write_all(&mut backup, b"SYNC\r\n").unwrap();
+    eventually(|| server.text(&["INFO", "replication"]), |info| info.contains(",port=0,")).await;
+    backup
+}
+
+#[tokio::test]
+async fn a_drain_waits_for_no_running_backup() {
+    require_redis!();
+    for has_replica in [false, true] {
+        let (source, target) = (server(), server());
+        let replica = if has_replica { Some(replica_of(&target).await) } else { None };
+        let _backup = start_backup(&target).await;
+        let (_client, drain) = drain_first(&[&source, &target], 2).await;
+        empty(&drain).await;
+        assert!(length(replica.as_ref().unwrap_or(&target)) >= 250);
+        assert!(target.text(&["INFO", "replication"]).contains(",port=0,"), "the backup has ended");
+    }
+}
+
+#[tokio::test]
+async fn a_running_backup_does_not_hide_a_lost_replica_from_the_doctor() {
+    require_redis!();
+    for had_replica in [false, true] {
+        let servers = [server()];
+        if had_replica {
+            drop(replica_of(&servers[0]).await);
+            eventually(|| servers[0].info("replication", "connected_slaves"), |replicas| *replicas == 0).await;
+        }
+        let _backup = start_backup(&servers[0]).await;
+        let admin = client_of(&servers).await.admin();
+        let snapshot = within(admin.snapshot()).await.unwrap();
+        let findings = within(admin.doctor().examine(&snapshot)).await;
+        assert_eq!(findings.iter().any(|finding| finding.code() == "replica_missing"), had_replica, "{findings:#?}");
+    }
+}
+
 #[tokio::test]
 async fn a_key_waits_for_its_new_broker_to_fail_over() {
     require_redis!();

@@ -6,7 +6,7 @@ use flota_core::command::Command;
 use flota_core::driver::BrokerInfo;
 use flota_core::key;
 use flota_core::op::OpError;
-use flota_core::reply::ErrorClass;
+use flota_core::reply::{ErrorClass, Info};
 use flota_tokio::{Client, Error};
 use tokio::time::timeout;
 
@@ -56,6 +56,7 @@ async fn ask(client: &Client, broker: &BrokerInfo, replicas: u32) -> Writes {
 }
 
 fn current_replicas(info: &str) -> usize {
-    let lag = |line: &str| line.split(',').find_map(|field| field.strip_prefix("lag=")?.parse::<u64>().ok());
-    info.lines().filter(|line| line.contains("state=online") && lag(line).unwrap_or(0) <= REPLICA_LAG_SECONDS).count()
+    let lag = |line: &str| Info::part(line, "lag").and_then(|lag| lag.parse::<u64>().ok()).unwrap_or(0);
+    let is_current = |line: &&str| Info::part(line, "state") == Some("online") && lag(line) <= REPLICA_LAG_SECONDS;
+    Info::new(info).replicas().filter(is_current).count()
 }

@@ -39,7 +39,7 @@ pub(super) async fn check_primary(broker: &Broker, state: &BrokerSnapshot) -> Ve
         let hint = "bring its replicas back, or run `CONFIG SET min-replicas-to-write 0` on the broker";
         findings.push(Finding::new(Level::Error, "writes_refused", message, hint));
     }
-    if number(state, "connected_slaves") == Some(0) && field(state, "repl_backlog_active") == Some("1") {
+    if Info::count_replicas(fields(state)) == Some(0) && field(state, "repl_backlog_active") == Some("1") {
         let is_promoted = field(state, "master_replid2").is_some_and(|id| id.contains(|digit| digit != '0'));
         let has_lost_all = async { Replicas::of(broker, None).await.is_ok_and(Replicas::has_lost_all) };
         if is_promoted || within(&broker.admin, has_lost_all).await == Some(true) {
@@ -77,11 +77,15 @@ async fn refuses_writes(broker: &Broker, state: &BrokerSnapshot) -> bool {
 
 /// The connected replicas, each with its line of `INFO`.
 fn replicas(primary: &BrokerSnapshot) -> impl Iterator<Item = (Endpoint, &str)> {
-    (0..).map_while(|n| field(primary, &format!("slave{n}"))).filter_map(|line| {
-        let (host, port) = (Info::part(line, "ip")?, Info::part(line, "port").filter(|port| *port != "0")?);
+    fields(primary).filter_map(Info::replica).filter_map(|line| {
+        let (host, port) = (Info::part(line, "ip")?, Info::part(line, "port")?);
         let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         Some((address.parse().ok()?, line))
     })
+}
+
+fn fields(server: &BrokerSnapshot) -> impl Iterator<Item = (&str, &str)> {
+    server.info.iter().map(|(name, value)| (name.as_str(), value.as_str()))
 }
 
 /// Reads the replicas themselves, on connections of their own, because a client uses only primaries.

@@ -49,13 +49,14 @@ impl Replicas {
         };
         let info = Info::new(info);
         let number = |name| info.number(name).unwrap_or(0);
-        let (connected, has_backlog) = (number("connected_slaves"), number("repl_backlog_active") == 1);
+        let connected = Info::count_replicas(info.fields()).unwrap_or(0);
+        let has_backlog = number("repl_backlog_active") == 1;
         // `CONFIG RESETSTAT` clears these counters. But a server without a predecessor has a backlog only for a replica.
         let syncs = number("sync_full").saturating_add(number("sync_partial_ok"));
         let least = u64::from(info.number("master_replid2") == Some(0));
         let mut joins = if has_backlog { syncs.max(least) } else { 0 };
         if joins > connected {
-            // A backup with `redis-cli --rdb` counts as a replica, but uses `SYNC` instead of `PSYNC`.
+            // A backup with `redis-cli --rdb` counts as a full sync, but uses `SYNC` instead of `PSYNC`.
             let stats = broker.info_text(Some("commandstats")).await?.unwrap_or_default();
             let backups = Info::new(&stats).field("cmdstat_sync").and_then(|it| Info::part(it, "calls")?.parse().ok());
             joins = joins.saturating_sub(backups.unwrap_or(0));

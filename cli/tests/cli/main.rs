@@ -5,6 +5,8 @@
 mod isolation;
 mod support;
 
+#[cfg(feature = "http")]
+mod acl;
 mod announce;
 mod bodies;
 mod bootstrap;

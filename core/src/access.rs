@@ -45,6 +45,12 @@ impl Access {
         self.database
     }
 
+    /// Whether the URL has a user and a password, so that no other credentials apply.
+    #[cfg(feature = "std")]
+    pub(crate) fn has_own_login(&self) -> bool {
+        matches!(self.login, Login::Own(_))
+    }
+
     /// The credentials to send, given those of the fleet.
     pub(crate) fn credentials(&self, fleet: Option<&Arc<Credentials>>) -> Option<Arc<Credentials>> {
         let (user, password) = match (&self.login, fleet) {

@@ -38,7 +38,10 @@ export type ConnectOptions = Optional<{
   announceKeyFile: string;
   user: string;
   password: string;
-  /** A file that is read again when it changes (FLOTA_PASSWORD_FILE). */
+  /**
+   * A file that is read again when it changes (FLOTA_PASSWORD_FILE). In a folder, each broker has its own file: `HOST_PORT`,
+   * or else `HOST`.
+   */
   passwordFile: string;
   /** A prefix for every key (FLOTA_NAMESPACE). */
   namespace: string;

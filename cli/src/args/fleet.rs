@@ -93,8 +93,8 @@ pub(crate) struct ConnectionArgs {
     /// FLOTA_USER]
     #[arg(help_heading = CONNECTING, long)]
     pub(crate) user: Option<String>,
-    /// Read the password from FILE, which is read again every second [env: FLOTA_PASSWORD_FILE, or the password
-    /// itself in FLOTA_PASSWORD]
+    /// Read the password from FILE, which is read again every second. If FILE is a folder, each broker's password is in its
+    /// file HOST_PORT, or else HOST [env: FLOTA_PASSWORD_FILE, or the password itself in FLOTA_PASSWORD]
     #[arg(help_heading = CONNECTING, long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
     /// Sign announcements and roster entries, and accept only signed ones, with the keys in FILE [default: no

@@ -6,6 +6,8 @@ use crate::output::{Unready, UnreadyReason};
 use crate::reply::ErrorClass;
 
 pub(crate) const CALLBACK_FAILED: &str = "the credentials callback failed";
+/// Begins the cause of a dial for which a folder of password files has no password.
+pub(crate) const NO_PASSWORD_FILE: &str = "cannot read the broker's password";
 pub(crate) const MEMORY: &str =
     "add consumers or brokers, raise maxmemory, or lower retention (--keep for channels); see `flota topics`";
 
@@ -95,6 +97,7 @@ pub(crate) fn for_connection(why: &Unready) -> &'static str {
         UnreadyReason::Oom => MEMORY,
         UnreadyReason::Draining => "add a broker, or cancel the drain",
         UnreadyReason::Closed if why.detail.starts_with(CALLBACK_FAILED) => "check the source of the credentials",
+        UnreadyReason::Closed if why.detail.starts_with(NO_PASSWORD_FILE) => "write the password into that file",
         UnreadyReason::Closed => "check the server's log, its maxclients limit and any proxy in between",
         UnreadyReason::Refusing => "check the server's disk, replicas and running scripts",
     }

@@ -30,7 +30,7 @@ impl Options {
     /// | `FLOTA_ALLOW` | the networks that announced and listed addresses must be in, separated by commas |
     /// | `FLOTA_ANNOUNCE_KEY_FILE` | a [file of keys](Self::announce_key_file) that sign and verify announcements |
     /// | `FLOTA_USER`, `FLOTA_PASSWORD` | the credentials for brokers whose URL has none |
-    /// | `FLOTA_PASSWORD_FILE` | a [password file](Self::password_file); overrides `FLOTA_PASSWORD` |
+    /// | `FLOTA_PASSWORD_FILE` | a [password file](Self::password_file), or a folder with one for each broker; overrides `FLOTA_PASSWORD` |
     /// | `FLOTA_NAMESPACE` | a [prefix](Self::namespace) for every key |
     /// | `FLOTA_TLS` | `on` or `off`: TLS for every broker. A `rediss://` URL always uses TLS |
     /// | `FLOTA_TLS_CA`, `FLOTA_TLS_CERT`, `FLOTA_TLS_KEY`, `FLOTA_TLS_SERVER_NAME` | see [`Tls`](crate::tls::Tls); each turns TLS on unless `FLOTA_TLS` is `off` |

@@ -32,9 +32,20 @@ impl SecretFile {
         if is_contents(path) {
             return Err(ConfigError::new(setting, "", "expected the path of a file, not its contents"));
         }
-        let mut file = Self { setting, path: path.into(), contents: Vec::new() };
+        let mut file = Self::unread(setting, path);
         file.contents = file.read()?;
         Ok(file)
+    }
+
+    /// A file that counts as empty until it is read.
+    pub(super) fn unread(setting: &'static str, path: &Path) -> Self {
+        Self { setting, path: path.into(), contents: Vec::new() }
+    }
+
+    /// Reads the file at `path` in place of this one, and returns whether the contents differ.
+    pub(super) fn reload_from(&mut self, path: &Path) -> Result<bool, ConfigError> {
+        let new = Self::open(self.setting, path)?;
+        Ok(core::mem::replace(self, new).contents != self.contents)
     }
 
     /// Reads the file again and returns whether it has changed. A pipe, such as `<(command)`, can be read only once.

@@ -23,6 +23,29 @@ impl Engine {
         }
     }
 
+    /// Like [`set_credentials`](Self::set_credentials), for the current broker or visit at `address`.
+    #[cfg(feature = "std")]
+    pub(crate) fn set_credentials_of(&mut self, now: Now, address: &Endpoint, credentials: &Arc<Credentials>) {
+        if self.life != Life::Stopped {
+            self.with(now, |engine, _| {
+                let (links, mut cx) = engine.lend_links();
+                links.set_credentials_of(address, credentials, &mut cx);
+            });
+        }
+    }
+
+    /// Whether the broker at `address` has rejected credentials since the last call. `None` if there is no such broker.
+    #[cfg(feature = "std")]
+    pub(crate) fn take_auth_failure_of(&mut self, address: &Endpoint) -> Option<bool> {
+        self.brokers.links.take_auth_failure_of(address)
+    }
+
+    /// Whether a broker has this address, even one that [`fleet`](Self::fleet) omits.
+    #[cfg(feature = "std")]
+    pub(crate) fn has_link_to(&self, address: &Endpoint) -> bool {
+        self.brokers.links.link_to(address).is_some()
+    }
+
     /// Whether a broker has rejected credentials since the last call.
     #[cfg(feature = "std")]
     pub(crate) fn take_auth_failure(&mut self) -> bool {
@@ -44,7 +67,7 @@ impl Engine {
         self.configured_name(address).filter(|_| !is_configured).unwrap_or(address)
     }
 
-    pub(super) fn access_of(&self, address: &Endpoint) -> Access {
+    pub(crate) fn access_of(&self, address: &Endpoint) -> Access {
         self.access.get(self.configured_as(address)).cloned().unwrap_or_default()
     }
 }

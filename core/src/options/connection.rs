@@ -19,6 +19,8 @@ pub(crate) struct Connection {
     /// Whether the servers without a URL use TLS.
     tls_for_others: bool,
     pub(crate) credentials: Option<CredentialsSource>,
+    /// In a client that reads a replica: the broker whose credentials it shares.
+    pub(crate) replica_of: Option<Endpoint>,
 }
 
 impl Connection {
@@ -173,6 +175,7 @@ impl Options {
     pub(crate) fn for_replica(&self, like: &Endpoint, replica: &Endpoint) -> Self {
         let mut options = self.for_addresses(like, [replica.clone()].into()).tracing(false).metrics(false);
         options.settings.connection.tls_by_url.insert(replica.clone(), self.uses_tls(like) || self.uses_tls(replica));
+        options.settings.connection.replica_of = Some(like.clone());
         (options.settings.accepts_replicas, options.config.announce) = (true, None);
         options
     }

@@ -47,7 +47,10 @@ class ConnectOptions(TypedDict, total=False):
     user: str | None
     password: str | None
     password_file: _Path | None
-    """A file that is read again when it changes (FLOTA_PASSWORD_FILE)."""
+    """A file that is read again when it changes (FLOTA_PASSWORD_FILE).
+
+    In a folder, each broker has its own file: `HOST_PORT`, or else `HOST`.
+    """
     namespace: str | None
     """A prefix for every key (FLOTA_NAMESPACE)."""
     tls: bool | Tls | None

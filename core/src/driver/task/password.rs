@@ -1,8 +1,9 @@
-//! Keeps the fleet's credentials up to date, from a password file or the application's callback.
+//! Keeps the credentials of the fleet or of each broker up to date, from password files or the application's callback.
 
+mod folder;
 mod schedule;
+mod table;
 
-use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -13,25 +14,31 @@ use core::time::Duration;
 use std::panic::catch_unwind;
 use std::sync::{Mutex, PoisonError};
 
+use self::folder::BrokerFiles;
 use self::schedule::Schedule;
+pub(super) use self::table::Passwords;
 use crate::config::{ConfigError, Credentials, Endpoint};
 use crate::diagnostic::Diagnostic;
-use crate::diagnostic::remedy::CALLBACK_FAILED;
+use crate::diagnostic::remedy::{CALLBACK_FAILED, NO_PASSWORD_FILE};
 use crate::driver::secret_file::SecretFile;
 use crate::engine::{DialStage, Engine};
 use crate::id::ConnId;
-use crate::options::{Callback, CredentialsSource, Options, PendingCredentials};
+use crate::options::{Callback, PendingCredentials};
 use crate::output::{Closed, ClosedReason};
 use crate::time::{Mono, Now};
 
+const SETTING: &str = "password_file";
 const FILE_INTERVAL: Duration = Duration::from_secs(1);
 /// Shorter than the engine's limit for a dial that waits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(super) struct Password {
+/// One set of credentials, and when to read it again.
+struct Password {
     source: Source,
+    /// The address that the credentials are for. `None` for those of the whole fleet.
+    broker: Option<Endpoint>,
     schedule: Schedule,
-    /// `None` until the first call has succeeded.
+    /// `None` until the first read has succeeded.
     current: Option<Arc<Credentials>>,
     /// The running call and its deadline. The mutex is never locked: it keeps the driver `Sync`.
     call: Option<(Mutex<PendingCredentials>, Mono)>,
@@ -42,40 +49,29 @@ pub(super) struct Password {
 }
 
 enum Source {
-    File { user: String, file: SecretFile, read_at: Option<Mono> },
+    File { user: String, file: SecretFile, folder: Option<BrokerFiles>, read_at: Option<Mono> },
     Callback(Callback),
 }
 
 impl Password {
-    /// Opens the source that `options` name, if any. A file's password is put into them.
-    pub(super) fn open(options: &mut Options) -> Result<Option<Box<Self>>, ConfigError> {
-        let (source, every, current) = match options.settings().connection.credentials.clone() {
-            None => return Ok(None),
-            Some(CredentialsSource::File { user, path }) => {
-                let file = SecretFile::open("password_file", &path)?;
-                let current = Arc::new(parse(&user, &file)?);
-                (Source::File { user, file, read_at: None }, FILE_INTERVAL, Some(current))
-            }
-            Some(CredentialsSource::Callback { callback, every }) => (Source::Callback(callback), every, None),
-        };
-        options.config_mut().credentials.clone_from(&current);
+    fn new(source: Source, every: Duration, broker: Option<Endpoint>) -> Self {
         let schedule = Schedule::new(every);
-        Ok(Some(Box::new(Self { source, schedule, current, call: None, held: Vec::new(), failure: None })))
+        Self { source, broker, schedule, current: None, call: None, held: Vec::new(), failure: None }
     }
 
-    pub(super) fn current(&self) -> Option<&Arc<Credentials>> {
-        self.current.as_ref()
-    }
-
-    pub(super) fn deadline(&self) -> Mono {
+    fn deadline(&self) -> Mono {
         self.call.as_ref().map_or(self.schedule.next(), |(_, until)| *until)
     }
 
     /// Reads the file before a dial, and returns whether the dial may start. Without credentials it waits or fails.
-    pub(super) fn admits(&mut self, conn: ConnId, to: &Endpoint, engine: &mut Engine, now: Now) -> bool {
+    fn admits(&mut self, conn: ConnId, to: &Endpoint, engine: &mut Engine, now: Now) -> bool {
         self.read_file(engine, now);
         match (&self.current, &self.failure) {
-            (Some(_), _) => return true,
+            (Some(current), _) => {
+                // The engine keeps a broker's credentials no longer than the broker or the visit.
+                self.broker.iter().for_each(|broker| engine.set_credentials_of(now, broker, current));
+                return true;
+            }
             (None, Some(why)) => {
                 engine.handle_closed(now, conn, Closed { reason: ClosedReason::Io, detail: why.clone() })
             }
@@ -87,15 +83,8 @@ impl Password {
         false
     }
 
-    pub(super) fn hang_up(&mut self, conn: ConnId) {
-        self.held.retain(|(held, _)| *held != conn);
-    }
-
     /// Reads the credentials if that is due. Returns the dials that have waited for this read.
-    pub(super) fn poll(&mut self, engine: &mut Engine, now: Now, cx: &mut Context<'_>) -> Vec<(ConnId, Endpoint)> {
-        if engine.take_auth_failure() {
-            self.schedule.hurry();
-        }
+    fn poll(&mut self, engine: &mut Engine, now: Now, cx: &mut Context<'_>) -> Vec<(ConnId, Endpoint)> {
         if self.call.is_none() && now.mono < self.schedule.next() {
             return Vec::new();
         }
@@ -118,19 +107,24 @@ impl Password {
     }
 
     fn read_file(&mut self, engine: &mut Engine, now: Now) {
-        let Source::File { user, file, read_at } = &mut self.source else { return };
+        let Source::File { user, file, folder, read_at } = &mut self.source else { return };
         if read_at.replace(now.mono) == Some(now.mono) {
             return;
         }
         let had_password = self.current.as_ref().is_some_and(|current| !current.password.is_empty());
-        let result = match file.reload().and_then(|has_changed| Ok((parse(user, file)?, has_changed))) {
+        let reloaded = match folder {
+            Some(folder) => folder.find().and_then(|path| file.reload_from(path)),
+            None => file.reload(),
+        };
+        let result = match reloaded.and_then(|has_changed| Ok((parse(user, file)?, has_changed))) {
             Ok((new, _)) if !had_password || !new.password.is_empty() => Ok(new),
             // `command > file` empties the file while the command runs.
             Ok((_, true)) => return self.schedule.on_read(now.mono),
             Ok((_, false)) => Err(file.error("the file is empty")),
             Err(error) => Err(error),
         };
-        self.on_read(result.map_err(|error| format!("{}: {}", error.value, error.must)), engine, now);
+        let what = if folder.is_some() { format!("{NO_PASSWORD_FILE} from ") } else { String::new() };
+        self.on_read(result.map_err(|error| format!("{what}{}: {}", error.value, error.must)), engine, now);
     }
 
     fn on_read(&mut self, result: Result<Credentials, String>, engine: &mut Engine, now: Now) {
@@ -139,20 +133,35 @@ impl Password {
         match result {
             Ok(new) if self.current.as_deref() == Some(&new) => {}
             Ok(new) => {
-                if self.current.replace(Arc::new(new)).is_some() {
-                    engine.report(Diagnostic::info("password_reloaded", "the password has changed; logging in again"));
+                let new = Arc::new(new);
+                if self.current.replace(new.clone()).is_some() {
+                    self.report(
+                        Diagnostic::info("password_reloaded", "the password has changed; logging in again"),
+                        engine,
+                    );
                 }
-                engine.set_credentials(now, self.current.clone());
+                match &self.broker {
+                    Some(broker) => engine.set_credentials_of(now, broker, &new),
+                    None => engine.set_credentials(now, Some(new)),
+                }
             }
             Err(why) => {
-                if !had_failed {
+                // A broker that has no credentials yet is reported when its dial fails.
+                if !had_failed && (self.broker.is_none() || self.current.is_some()) {
                     let effect = if self.current.is_some() { "keeping the previous password" } else { "cannot log in" };
-                    engine.report(Diagnostic::warning("password_reload_failed", format!("{effect}: {why}")));
+                    self.report(Diagnostic::warning("password_reload_failed", format!("{effect}: {why}")), engine);
                 }
                 self.failure = Some(why);
                 self.schedule.hurry();
             }
         }
+    }
+
+    fn report(&self, diagnostic: Diagnostic, engine: &mut Engine) {
+        engine.report(match &self.broker {
+            Some(broker) => diagnostic.with_broker(broker.clone()),
+            None => diagnostic,
+        });
     }
 }
 

@@ -21,6 +21,7 @@ use census::{Census, Count};
 
 use super::conns::Conns;
 use super::dialler::{Dialler, Target};
+use super::password::Passwords;
 use crate::config::{Config, Credentials, Endpoint, Placement};
 use crate::diagnostic::{Diagnostic, remedy};
 use crate::driver::net::{DialError, Lookup, Net};
@@ -49,6 +50,9 @@ pub(super) struct Resolver<N: Net> {
 
 struct Name<N: Net> {
     endpoint: Endpoint,
+    /// From a password file or a callback. A census uses them in place of those in the options.
+    credentials: Option<Arc<Credentials>>,
+    awaits_credentials: bool,
     step: Step<N>,
     /// The latest successful lookup, sorted.
     listed: Vec<SocketAddr>,
@@ -87,10 +91,15 @@ impl<N: Net> Resolver<N> {
         })
     }
 
-    pub(super) fn set_credentials(&mut self, credentials: &Arc<Credentials>, now: Mono) {
-        // The lookups start with the first credentials.
-        if self.options.config_mut().credentials.replace(credentials.clone()).is_none() {
-            self.hold_until = now + self.options.config().timing.connect;
+    pub(super) fn update_credentials(&mut self, passwords: &Passwords, now: Mono) {
+        for name in &mut self.names {
+            name.credentials = passwords.of(&name.endpoint).cloned();
+            let has_waited =
+                core::mem::replace(&mut name.awaits_credentials, passwords.are_missing_for(&name.endpoint));
+            // The lookups start with the first credentials.
+            if has_waited && !name.awaits_credentials {
+                self.hold_until = now + self.options.config().timing.connect;
+            }
         }
     }
 
@@ -134,7 +143,7 @@ impl<N: Net> Resolver<N> {
         now: Now,
         cx: &mut Context<'_>,
     ) {
-        for name in &mut self.names {
+        for name in self.names.iter_mut().filter(|name| !name.awaits_credentials) {
             name.poll(dialler, engine, &self.options, &mut self.rng, now, cx);
         }
         for (conn, to) in core::mem::take(&mut self.held) {
@@ -155,7 +164,7 @@ impl<N: Net> Resolver<N> {
             Step::Lookup(..) => None,
             Step::Census(census) => Some(census.deadline()),
         };
-        self.names.iter().filter_map(deadline).min()
+        self.names.iter().filter(|name| !name.awaits_credentials).filter_map(deadline).min()
     }
 
     /// Under strict placement every key depends on the whole fleet.
@@ -170,6 +179,8 @@ impl<N: Net> Name<N> {
         let (listed, usable) = (Vec::new(), Vec::new());
         Self {
             endpoint,
+            credentials: None,
+            awaits_credentials: false,
             step: Step::Sleep(now),
             listed,
             usable,
@@ -223,7 +234,9 @@ impl<N: Net> Name<N> {
             if !config.brokers.contains(&self.endpoint) {
                 engine.handle_resolved(now, &self.endpoint, &self.listed);
             }
-            match to_count.and_then(|addresses| Census::new(options, &self.endpoint, addresses, rng, now)) {
+            match to_count.and_then(|addresses| {
+                Census::new(options, &self.endpoint, self.credentials.clone(), addresses, rng, now)
+            }) {
                 Some(census) => self.step = Step::Census(Box::new(census)),
                 None => self.finish(engine, now),
             }

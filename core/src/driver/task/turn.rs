@@ -21,7 +21,7 @@ use super::conns::Conns;
 use super::dialler::{Dialler, Target};
 use super::front::Front;
 use super::key_file::KeyFile;
-use super::password::Password;
+use super::password::Passwords;
 use super::resolver::Resolver;
 use crate::config::{Config, ConfigError, Endpoint};
 use crate::driver::client::{BACKGROUND_GRACE, Client};
@@ -77,7 +77,7 @@ pub struct Driver<N: Net> {
     engine: Engine,
     conns: Conns<N>,
     resolver: Option<Box<Resolver<N>>>,
-    password: Option<Box<Password>>,
+    passwords: Option<Box<Passwords>>,
     key_file: Option<Box<KeyFile>>,
     udp: Option<AnnounceSocket<N::Socket>>,
     alarm: N::Alarm,
@@ -129,7 +129,7 @@ impl<N: Net> Driver<N> {
         (incarnation, seed): (Incarnation, Seed),
     ) -> Result<(Self, Client), ConfigError> {
         let mut options = options.into();
-        let password = Password::open(&mut options)?;
+        let passwords = Passwords::open(&mut options)?;
         // The client keeps the path of the key file, so that it signs roster entries with the current keys.
         let mut client = Client::new(&options, seed);
         let key_file = KeyFile::open(&mut options)?;
@@ -154,7 +154,7 @@ impl<N: Net> Driver<N> {
                 engine,
                 conns,
                 resolver,
-                password,
+                passwords,
                 key_file,
                 udp,
                 alarm,
@@ -245,28 +245,22 @@ impl<N: Net> Driver<N> {
 
     /// Advances what dials wait for: the credentials, then the lookups of host names.
     fn prepare_dials(&mut self, now: Now, cx: &mut Context<'_>) {
-        if let Some(password) = &mut self.password {
-            let held = password.poll(&mut self.engine, now, cx);
-            if let (Some(resolver), Some(credentials)) = (&mut self.resolver, password.current()) {
-                resolver.set_credentials(credentials, now.mono);
+        if let Some(passwords) = &mut self.passwords {
+            let held = passwords.poll(&mut self.engine, now, cx);
+            if let Some(resolver) = &mut self.resolver {
+                resolver.update_credentials(passwords, now.mono);
             }
             held.into_iter().for_each(|(conn, to)| self.dial(conn, to, now));
             self.drain(now);
         }
-        if self.can_log_in()
-            && let Some(resolver) = &mut self.resolver
-        {
+        if let Some(resolver) = &mut self.resolver {
             resolver.poll(&mut self.dialler, &mut self.engine, &mut self.conns, now, cx);
             self.drain(now);
         }
     }
 
-    fn can_log_in(&self) -> bool {
-        self.password.as_ref().is_none_or(|password| password.current().is_some())
-    }
-
     fn dial(&mut self, conn: ConnId, to: Endpoint, now: Now) {
-        if self.password.as_mut().is_some_and(|password| !password.admits(conn, &to, &mut self.engine, now)) {
+        if self.passwords.as_mut().is_some_and(|passwords| !passwords.admits(conn, &to, &mut self.engine, now)) {
             return;
         }
         match &mut self.resolver {
@@ -374,7 +368,7 @@ impl<N: Net> Driver<N> {
                 if let Some(resolver) = &mut self.resolver {
                     resolver.hang_up(conn);
                 }
-                self.password.iter_mut().for_each(|password| password.hang_up(conn));
+                self.passwords.iter_mut().for_each(|passwords| passwords.hang_up(conn));
                 self.conns.hang_up(conn, self.engine.has_stopped());
             }
             Output::Datagram { to, payload } => {
@@ -384,11 +378,11 @@ impl<N: Net> Driver<N> {
             }
             Output::Wait(deadline) => {
                 self.deadline = deadline.into_iter().chain(self.front.next_timer()).min();
-                if let Some(resolver) = self.resolver.as_ref().filter(|_| self.can_log_in()) {
+                if let Some(resolver) = &self.resolver {
                     self.deadline = self.deadline.into_iter().chain(resolver.deadline()).min();
                 }
-                if let Some(password) = &self.password {
-                    self.deadline = self.deadline.into_iter().chain([password.deadline()]).min();
+                if let Some(passwords) = &self.passwords {
+                    self.deadline = self.deadline.into_iter().chain(passwords.deadline()).min();
                 }
                 return false;
             }

@@ -16,8 +16,11 @@ use crate::config::Credentials;
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Own, Route};
 use crate::id::ConnId;
+use crate::output::UnreadyReason;
 use crate::reply::Reply;
 use crate::time::Mono;
+#[cfg(feature = "std")]
+use crate::{config::Endpoint, id::BrokerId};
 
 /// The wait before a refused `AUTH` is repeated.
 const RETRY: Duration = Duration::from_secs(5);
@@ -25,7 +28,8 @@ const RETRY: Duration = Duration::from_secs(5);
 /// The login of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Login {
-    /// The fleet's credentials in the last `HELLO` or `AUTH`. A broker's URL may have overridden them.
+    /// The fleet's credentials in the last `HELLO` or `AUTH`. A broker's URL may have overridden them. A visit with credentials
+    /// of its own has them here from its dial on.
     sent: Option<Arc<Credentials>>,
     state: State,
 }
@@ -43,8 +47,18 @@ enum State {
 /// What one broker has made of the fleet's credentials.
 #[derive(Debug, Default)]
 pub(super) struct History {
+    /// Takes the place of the fleet's credentials, if each broker has its own.
+    own: Option<Arc<Credentials>>,
     accepted: Option<Arc<Credentials>>,
     is_refusal_reported: bool,
+    /// The broker has rejected credentials since the driver last asked.
+    auth_failed: bool,
+}
+
+impl History {
+    pub(super) fn on_loss(&mut self, reason: UnreadyReason) {
+        self.auth_failed |= reason == UnreadyReason::Auth;
+    }
 }
 
 impl Links {
@@ -53,6 +67,15 @@ impl Links {
         conn.login.sent = of_fleet;
         let hello = Hello { credentials: self.credentials(id), name: self.name_of(id) };
         self.emit(id, Command::Hello(hello.into()), Route::Own(Own::Hello), cx);
+    }
+
+    /// The credentials that a connection should log in with, unless its broker's URL overrides them.
+    pub(super) fn newest_credentials(&self, id: ConnId, cx: &Cx<'_>) -> Option<Arc<Credentials>> {
+        let own = self.conns.get(id).and_then(|conn| match conn.role {
+            Role::Visit => conn.login.sent.as_ref(),
+            _ => self.links.get(conn.broker)?.logins.own.as_ref(),
+        });
+        own.or(cx.config.credentials.as_ref()).cloned()
     }
 
     /// The credentials that a connection has last sent.
@@ -73,7 +96,7 @@ impl Links {
     pub(super) fn on_login_accepted(&mut self, id: ConnId) {
         let sent = self.conns.get(id).and_then(|conn| conn.login.sent.clone());
         if let Some(history) = self.history_mut(id).filter(|history| history.accepted != sent) {
-            *history = History { accepted: sent, is_refusal_reported: false };
+            (history.accepted, history.is_refusal_reported) = (sent, false);
         }
     }
 
@@ -88,12 +111,34 @@ impl Links {
         }
     }
 
-    /// Sends `AUTH` if a connection's login is outdated. The server runs it after any blocked read.
-    pub(super) fn renew_login(&mut self, id: ConnId, cx: &mut Cx<'_>) {
-        let Some(current) = cx.config.credentials.as_ref().filter(|_| self.credentials_changed.is_some()) else {
+    /// Sets the credentials of the broker and of the visit at `address`. If they replace others, the broker's open connections
+    /// are renewed, and those that are waiting out their backoff are dialled.
+    #[cfg(feature = "std")]
+    pub(crate) fn set_credentials_of(&mut self, address: &Endpoint, credentials: &Arc<Credentials>, cx: &mut Cx<'_>) {
+        let visit = self.visit_to(address).and_then(|id| self.conns.get_mut(id));
+        if let Some(conn) = visit.filter(|conn| conn.phase == Phase::ExpectConnect) {
+            conn.login.sent = Some(credentials.clone());
+        }
+        let Some(broker) = self.link_to(address) else { return };
+        let Some(link) = self.links.get_mut(broker).filter(|link| link.logins.own.as_ref() != Some(credentials)) else {
             return;
         };
-        let is_outdated = self.differs(id, Some(current));
+        if link.logins.own.replace(credentials.clone()).is_some() {
+            self.credentials_changed = Some(cx.now.mono);
+            let conns = self.conns.iter().filter(|(_, conn)| conn.broker == broker);
+            for id in conns.map(|(id, _)| id).collect::<Vec<_>>() {
+                self.renew_login(id, cx);
+            }
+        }
+        self.redial(broker, cx);
+    }
+
+    /// Sends `AUTH` if a connection's login is outdated. The server runs it after any blocked read.
+    pub(super) fn renew_login(&mut self, id: ConnId, cx: &mut Cx<'_>) {
+        let Some(current) = self.credentials_changed.and_then(|_| self.newest_credentials(id, cx)) else {
+            return;
+        };
+        let is_outdated = self.differs(id, Some(&current));
         let Some(conn) = self.conns.get_mut(id).filter(|conn| conn.phase == Phase::Ready && conn.role != Role::Visit)
         else {
             return;
@@ -104,7 +149,7 @@ impl Links {
                 cx.timers.arm_no_later(conn.timer, retry_at);
             }
             _ => {
-                conn.login = Login { sent: Some(current.clone()), state: State::Renewing };
+                conn.login = Login { sent: Some(current), state: State::Renewing };
                 if let Some(credentials) = self.credentials(id) {
                     self.emit(id, Command::Auth(credentials), Route::Own(Own::Renewal), cx);
                 }
@@ -117,6 +162,7 @@ impl Links {
         if let Reply::Error(error) = reply {
             conn.login.state = State::Refused { retry_at: cx.now.mono + RETRY };
             self.auth_failed = true;
+            self.links.get_mut(conn.broker).into_iter().for_each(|link| link.logins.auth_failed = true);
             if let Some(link) = self.links.get_mut(conn.broker)
                 && !core::mem::replace(&mut link.logins.is_refusal_reported, true)
             {
@@ -137,6 +183,17 @@ impl Links {
     #[cfg(feature = "std")]
     pub(crate) fn take_auth_failure(&mut self) -> bool {
         core::mem::take(&mut self.auth_failed)
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn take_auth_failure_of(&mut self, address: &Endpoint) -> Option<bool> {
+        let broker = self.link_to(address)?;
+        Some(core::mem::take(&mut self.links.get_mut(broker)?.logins.auth_failed))
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn link_to(&self, address: &Endpoint) -> Option<BrokerId> {
+        self.links.iter().find_map(|(broker, link)| (link.endpoint == *address).then_some(broker))
     }
 
     /// Whether the connection may have logged in with credentials that were replaced since.

@@ -89,6 +89,7 @@ impl Links {
         }
         let Some(link) = self.links.get_mut(broker) else { return };
         link.keepalive.on_failure();
+        link.logins.on_loss(why.reason);
         let most = if cx.mutant(Mutant::BackoffSkipped) { Duration::from_millis(1) } else { Duration::MAX };
         let most = if has_new_password { cx.config.timing.backoff_base } else { most };
         match role {

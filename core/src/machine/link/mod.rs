@@ -372,7 +372,7 @@ impl Links {
         let Some(conn) = self.conns.get_mut(id) else { return stale(cx) };
         if conn.phase == Phase::ExpectConnect {
             conn.enter(Phase::ExpectHello, cx.now.mono);
-            self.send_hello(id, cx.config.credentials.clone(), cx);
+            self.send_hello(id, self.newest_credentials(id, cx), cx);
         }
     }
 

@@ -79,7 +79,7 @@ impl Links {
         cx.effect(Effect::Visited(Box::new((visit.address, Err(why)))));
     }
 
-    fn visit_to(&self, address: &Endpoint) -> Option<ConnId> {
+    pub(super) fn visit_to(&self, address: &Endpoint) -> Option<ConnId> {
         self.visits.iter().find_map(|(id, visit)| (visit.address == *address).then_some(*id))
     }
 }

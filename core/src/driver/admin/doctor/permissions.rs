@@ -11,10 +11,11 @@ use alloc::vec::Vec;
 use super::Finding;
 use super::settings::is_embedded;
 use super::text::shell_word;
+use crate::config::Credentials;
 use crate::diagnostic::Level;
 use crate::driver::admin::scope::{is_outage, join_all, refusal};
 use crate::driver::admin::{Broker, BrokerSnapshot, Snapshot, TopicKind, lua, parse, word, words};
-use crate::options::Options;
+use crate::options::{CredentialsSource, Options};
 use crate::reply::{ErrorClass, Reply};
 
 /// What a command or a key pattern is needed for.
@@ -72,10 +73,14 @@ pub(super) struct Access {
 /// The ACL user of all brokers. `None` if their URLs name different users, or a callback names the user.
 pub(in crate::driver::admin) fn configured_user(options: &Options) -> Option<String> {
     let config = options.config();
-    let fleet = config.credentials.as_ref();
-    if fleet.is_none() && options.settings().connection.credentials.is_some() {
-        return None;
-    }
+    let fleet = match &options.settings().connection.credentials {
+        None => config.credentials.clone(),
+        Some(CredentialsSource::File { user, .. }) => {
+            Some(Credentials { user: user.clone(), password: String::new() }.into())
+        }
+        Some(_) => return None,
+    };
+    let fleet = fleet.as_ref();
     let own = |broker| options.settings().access.get(broker).cloned().unwrap_or_default().credentials(fleet);
     let logins = config.brokers.iter().map(own).chain(options.finds_brokers().then(|| fleet.cloned()));
     let user = |name: Option<&str>| String::from(name.filter(|name| !name.is_empty()).unwrap_or("default"));

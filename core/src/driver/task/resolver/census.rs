@@ -3,12 +3,13 @@
 //! A temporary engine does the handshakes, so the count follows the fleet's own identity rule. Its events are discarded:
 //! an address that turns out to be an alias, or `::1` of a server that only listens on IPv4, is never reported.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
-use crate::config::Endpoint;
+use crate::config::{Credentials, Endpoint};
 use crate::driver::net::Net;
 use crate::driver::task::conns::Conns;
 use crate::driver::task::dialler::{Dialler, Target};
@@ -40,12 +41,16 @@ impl<N: Net> Census<N> {
     pub(super) fn new(
         options: &Options,
         name: &Endpoint,
+        credentials: Option<Arc<Credentials>>,
         addresses: Vec<SocketAddr>,
         rng: &mut Rng,
         now: Now,
     ) -> Option<Self> {
         let until = now.mono + options.config().timing.connect;
-        let options = options.for_addresses(name, addresses.iter().copied().map(Endpoint::Ip).collect());
+        let mut options = options.for_addresses(name, addresses.iter().copied().map(Endpoint::Ip).collect());
+        if credentials.is_some() {
+            options.config_mut().credentials = credentials;
+        }
         let mut seed = Seed::from_u64(0);
         rng.fill(&mut seed.0);
         let engine = Engine::with_options(options, Incarnation(rng.next_u64()), seed, now).ok()?;

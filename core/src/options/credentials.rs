@@ -34,7 +34,8 @@ impl Options {
     ///
     /// The driver calls it before the first dial, then at intervals of `every` (from a second to a day), and
     /// [renews](crate::Engine::set_credentials) the open connections when the result changes. Choose an interval well below
-    /// the time for which a returned token stays valid. The future runs in the driver's task, so it must not block.
+    /// the time for which a returned token stays valid: Azure wants the next token three minutes before the last one
+    /// expires. The future runs in the driver's task, so it must not block.
     ///
     /// A call that fails, panics or takes more than 15 s is reported as `password_reload_failed`, and the previous
     /// credentials stay in use. After that, or after a broker's refusal, the next call follows within 1 to 16 s.

@@ -59,7 +59,10 @@ fn run_script(user: usize) {
             running.drain(..).for_each(|command| drop(command.ended_after(SILENCE).succeeded()));
         } else if let Some(rule) = line.strip_prefix("allow ") {
             assert!(MANUAL.contains(&format!("`{rule}`")), "the manual does not name {rule}");
-            allow(&servers, rule);
+            // A server refuses a key pattern for a user that has all keys.
+            if !(rule.starts_with('~') && rules.contains("~* ")) {
+                allow(&servers, rule);
+            }
         } else if let Some(line) = line.strip_prefix("until ") {
             eventually(|| Running::of(as_user(&servers, line)).ended().code(), |code| *code == 0);
         } else if let Some((line, started)) = line.split_once(" &") {

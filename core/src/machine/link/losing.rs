@@ -133,7 +133,7 @@ impl Links {
     pub(crate) fn hurry(&mut self, wanted: impl Fn(BrokerId) -> bool, cx: &mut Cx<'_>) {
         for (broker, at) in core::mem::take(&mut self.sooner_dials) {
             if let Some(link) = self.links.get(broker).filter(|link| link.command.is_none() && wanted(broker)) {
-                cx.timers.arm_no_later(link.timer, at.max(cx.now.mono));
+                cx.timers.arm_no_later(link.timer, at.max(cx.now.mono + Duration::from_millis(1)));
             }
         }
     }

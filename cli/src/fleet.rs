@@ -269,7 +269,7 @@ pub(crate) fn is_rejected(broker: &BrokerInfo) -> bool {
     broker.unready.as_ref().is_some_and(|why| match why.reason {
         UnreadyReason::Auth | UnreadyReason::Tls => true,
         UnreadyReason::NotRedis => {
-            ["cluster mode", "cannot select database"].iter().any(|text| why.detail.contains(text))
+            ["cluster mode", "refuses scripts", "cannot select database"].iter().any(|text| why.detail.contains(text))
         }
         _ => false,
     })

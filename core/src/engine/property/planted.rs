@@ -80,7 +80,7 @@ fn the_audit_detects_a_reply_slot_removed_by_a_cancel() {
     world.send();
     world.act(Act::Sent(0, 100));
     world.act(Act::Cancel(0));
-    world.assert_complains("connections: ", "more than the limit of 9");
+    world.assert_complains("connections: ", "more than the limit of 10");
 }
 
 #[test]

@@ -7,7 +7,6 @@ use alloc::format;
 
 use super::Links;
 use crate::command::Command;
-use crate::diagnostic::remedy::{SHARDED, UNDECLARED_KEYS};
 use crate::effect::Cx;
 use crate::id::ConnId;
 use crate::key;
@@ -17,6 +16,11 @@ use crate::reply::Reply;
 /// Reads an undeclared key, in the namespace of its first key.
 const SCRIPT: &str =
     "return redis.call('EXISTS', (string.gsub(KEYS[1], 'streaming:mq:store$', 'streaming:mq:draining')))";
+
+const SHARDED: &str = "the server refuses scripts whose keys are in different hash slots; use a database with one shard: \
+    turn clustering off in Redis Cloud, or choose the policy NoCluster in Azure";
+const UNDECLARED_KEYS: &str = "the server refuses scripts that use undeclared keys; use Redis or Valkey, or start Dragonfly \
+    with --default_lua_flags=allow-undeclared-keys";
 
 /// A script that changes nothing. Its two keys are in different hash slots.
 pub(crate) fn check() -> Command {

@@ -99,8 +99,10 @@ impl Broadcasting {
         let is_new = |at| state.since.is_some_and(|since| at >= since);
         let mut lying = ears.lying(broker, &state.channel).iter().rev();
         let lying = lying.find(|one| one.id == heard.entry && one.item == item && is_new(one.at));
-        // A trimmed message that a crash restored may arrive late.
-        let Some(place) = lying.filter(|one| !one.is_back).map(|one| one.place) else { return };
+        // A subscriber cannot have read a message while it was gone.
+        let lying =
+            lying.filter(|one| !verdict.exempts(one.is_back, "exempt from 58: a crash restored a removed message"));
+        let Some(place) = lying.map(|one| one.place) else { return };
         let last = self.last.entry((service, heard.ear, broker)).or_insert(place);
         if *last > place {
             verdict.fail(58, seen.at, seen.host, || {

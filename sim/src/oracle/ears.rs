@@ -39,7 +39,7 @@ pub struct Lying {
     pub place: u64,
     /// The reason that the entry is no longer stored, if it is not.
     pub gone: Option<Gone>,
-    /// Whether the entry was trimmed and then reappeared, because a crash lost the trim.
+    /// Whether the entry was trimmed or deleted before a crash. If it is stored all the same, the crash has lost that removal.
     pub is_back: bool,
 }
 
@@ -128,7 +128,12 @@ impl Ears {
     pub(crate) fn see(&mut self, seen: &Seen) {
         match (seen.host, &seen.what) {
             (Host::Service(service), what) => self.see_service(service, seen.at, what),
-            (Host::Broker(broker), What::Forgot(_)) => drop(self.recovering.insert(broker)),
+            (Host::Broker(broker), What::Forgot(_)) => {
+                self.recovering.insert(broker);
+                // An entry that had gone before this crash is back if the disk still has it.
+                let all = self.lying.iter_mut().filter(|((of, _), _)| *of == broker).flat_map(|(_, all)| all);
+                all.for_each(|lying| lying.is_back |= lying.gone.is_some());
+            }
             (Host::Broker(broker), What::Up(_)) => drop(self.recovering.remove(&broker)),
             (Host::Broker(broker), What::Changed(change)) => self.change(broker, seen.at, change),
             _ => {}
@@ -173,7 +178,7 @@ impl Ears {
                 if self.recovering.contains(&broker) {
                     // The entry survived the crash.
                     if let Some(known) = all.iter_mut().rev().find(|lying| lying.id == *id && lying.item == item) {
-                        known.is_back |= known.gone.take() == Some(Gone::Trimmed);
+                        known.gone = None;
                     }
                 } else {
                     let is_stamped = fields.iter().step_by(2).any(|name| name == "stored-ms");

@@ -221,6 +221,8 @@ impl Cursor {
             (Some(removed), Some(ordinal)) if !is_other && (same_process || nothing_read) => {
                 (removed > ordinal).then(|| missed(Some(removed - ordinal), false))
             }
+            // The cursor was set among older entries, and a trim has passed it before the first read.
+            (Some(1..), None) if nothing_read => Some(missed(None, false)),
             // There is no way to know whether messages were missed.
             _ if nothing_read => None,
             _ => Some(missed(None, is_other || !same_process)),

@@ -88,7 +88,7 @@ struct Counter {
 
 impl Counter {
     async fn run(self: Arc<Self>) {
-        while self.server.until_ready(true).await.is_ok() {
+        while self.server.until_primary().await.is_ok() {
             let begun = Instant::now();
             match self.server.count().await {
                 Ok(contents) => {

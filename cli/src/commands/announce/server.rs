@@ -110,7 +110,28 @@ impl Server {
                 Err(error) => return Err(fail(error)),
             }
         }
-        let loss = self.continuity.lock().await.check(&self.own, contents.messages(), &entries).await;
+        self.check_continuity(&contents, &entries).await;
+        self.entries.send_replace(entries);
+        Ok(contents)
+    }
+
+    /// Waits until the server is reachable as a primary.
+    pub(super) async fn until_primary(&self) -> Result<(), Error> {
+        self.own.until(|fleet| any_ready(fleet) || Replica::of(fleet).is_some()).await?;
+        if self.is_replica() {
+            *self.continuity.lock().await = Continuity::default();
+        }
+        self.until_ready(true).await
+    }
+
+    /// A replica takes its primary's data, which is no loss beyond the one that its demotion reports.
+    async fn check_continuity(&self, contents: &Contents, entries: &Entries) {
+        let mut continuity = self.continuity.lock().await;
+        let loss = continuity.check(&self.own, contents.messages(), entries).await;
+        if self.info("replication").await.is_some_and(|info| Info::of(&info).is_some_and(Info::is_replica)) {
+            *continuity = Continuity::default();
+            return;
+        }
         if loss.messages > 0 {
             tracing::error!(
                 code = "messages_lost",
@@ -120,8 +141,6 @@ impl Server {
             );
         }
         self.losses.send_modify(|losses| losses.extend(loss.records));
-        self.entries.send_replace(entries);
-        Ok(contents)
     }
 
     /// The number of keys in all databases. `None` if `INFO` is denied.

@@ -266,7 +266,7 @@ impl Script {
             Self::Once => "b8afb176309532fd9b89b2899eb7b6a582d547ce",
             Self::Put => "cdebfb8d884e1942b217282f45a3f9d7fc2a4095",
             Self::Reap => "30c9b16370be8dc223ccde008926dea5449a85e0",
-            Self::Rejoin => "e3326db96eb6c52be1e4424e69fe27c300c8b862",
+            Self::Rejoin => "b5ec40bfc0220ea3c679c9710f0aa2cac4764ed5",
             Self::Release => "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
             Self::Replay => "a139ce94b90fa5cde6bf70516cd1d90d34d0c98e",

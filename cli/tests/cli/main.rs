@@ -12,6 +12,7 @@ mod bodies;
 mod bootstrap;
 mod broadcast;
 mod calls;
+mod capability;
 mod cold_start;
 mod connect;
 mod consume;
@@ -39,6 +40,7 @@ mod jobs;
 #[cfg(target_os = "linux")]
 mod limits;
 mod lists;
+mod losses;
 mod manual;
 mod messages;
 mod namespace;

@@ -77,6 +77,7 @@ macro_rules! conversations {
 }
 
 conversations! {
+    address_reused
     announce_destinations
     backlog_full
     backoff

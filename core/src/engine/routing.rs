@@ -344,8 +344,11 @@ impl Engine {
         caller.on_broker_unready(broker, &mut cx);
         let (broadcasts, mut cx) = self.lend_broadcasts();
         broadcasts.on_broker_unready(broker, &mut cx);
-        if let Some((announcer, mut cx)) = self.lend_announcer() {
-            announcer.on_unready(&why, &mut cx);
+        let is_restart = !is_connected && self.brokers.links.was_restarted(broker);
+        match self.lend_announcer() {
+            Some((announcer, _)) if is_restart => announcer.on_reconnecting(),
+            Some((announcer, mut cx)) => announcer.on_unready(&why, &mut cx),
+            None => {}
         }
         let address = self.brokers.links.endpoint(broker).cloned();
         self.follow_roster(|bootstrap, cx| bootstrap.on_unready(broker, address.as_ref(), &why, cx.now.mono));

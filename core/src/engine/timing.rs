@@ -18,8 +18,10 @@ impl Engine {
                 fleet.on_admission_report(&mut cx);
             }
             Timer::Conn(conn) => {
+                // A topic's consumer notices a wipe by its reads, so a crowd of them needs no further commands.
+                let checks_store = self.consumers.is_empty();
                 let (links, mut cx) = self.lend_links();
-                links.on_conn_timer(conn, &mut cx);
+                links.on_conn_timer(conn, checks_store, &mut cx);
             }
             Timer::Link(broker) => {
                 let (links, mut cx) = self.lend_links();

@@ -47,6 +47,8 @@ async fn a_dead_broker_is_reported_and_so_is_its_recovery() {
     assert!(warning.remedy().is_some());
     assert_eq!(watched.client.stalls().await.unwrap().len(), 1);
     server.start_again();
+    // The server has no persistence.
+    watched.expect("store_replaced", "another store id").await;
     watched.expect("recovered", "available again").await;
     assert_eq!(watched.client.stalls().await.unwrap(), []);
 }

@@ -24,6 +24,7 @@ const RARE: &[&str] = &[
     "streaming:mq:list:imq:q:sweep",
     "streaming:mq:draining",
     "streaming:mq:roster",
+    "streaming:mq:counted",
     "streaming:mq:overdraft",
     "streaming:mq:probe:client:1",
     "streaming:mq:reordering:stream:topic:t:p:0",

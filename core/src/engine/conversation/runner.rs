@@ -262,6 +262,7 @@ impl Runner {
                 "block" => timing.block = duration(value),
                 "response" => timing.response = duration(value),
                 "idle_ping" => timing.idle_ping = duration(value),
+                "backoff_base" => timing.backoff_base = duration(value),
                 "send_init" => timing.send_init = duration(value),
                 "drain" => timing.drain = duration(value),
                 "forget" => timing.forget = duration(value),

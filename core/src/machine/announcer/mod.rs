@@ -113,11 +113,16 @@ impl Announcer {
 
     /// Withdraws the broker when it becomes unready. A timeout is inconclusive, so it is left to the count of misses.
     pub(crate) fn on_unready(&mut self, why: &Unready, cx: &mut Cx<'_>) {
-        self.broker = None;
-        self.ping_sent = None;
+        self.on_reconnecting();
         if why.reason != UnreadyReason::Timeout {
             self.broadcast_down(1, cx);
         }
+    }
+
+    /// The engine has closed the connection to read a new store id, which is no reason for a `down`.
+    pub(crate) fn on_reconnecting(&mut self) {
+        self.broker = None;
+        self.ping_sent = None;
     }
 
     #[cfg(any(test, feature = "mutants"))]

@@ -319,10 +319,13 @@ impl Consumer {
         self.command(at, restore, TopicTag::StoreId, cx);
     }
 
-    /// Reports the loss if this consumer is the first to notice that the store id was missing.
+    /// Reports the loss if this consumer is the first to notice that the store id was missing. Otherwise a new client may have
+    /// written another id already.
     pub(super) fn on_store_id_restored(&self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         if let Reply::Status(_) = reply {
             self.report_loss(at, "the broker's data was deleted, for example by FLUSHALL", cx);
+        } else if let Some(broker) = self.readers.get(at).and_then(|reader| reader.broker) {
+            cx.effect(Effect::CheckStore(broker));
         }
     }
 

@@ -20,6 +20,8 @@ use crate::time::Mono;
 
 /// How often the store id is read again, so that a process that reads no topic notices `FLUSHALL` too.
 const RECHECK: Duration = Duration::from_secs(15);
+/// The same for an announcer. Until it lists a new store id, a snapshot of its server is not recognized by that id.
+const ANNOUNCER_RECHECK: Duration = Duration::from_secs(1);
 
 /// What a link knows about the continuity of its server's data.
 #[derive(Debug, Default)]
@@ -93,8 +95,9 @@ impl Links {
     /// Checks the store if that is due and `id` is a command connection.
     pub(super) fn recheck_store(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(broker) = self.conns.get(id).map(|conn| conn.broker) else { return };
+        let interval = if cx.config.announce.is_some() { ANNOUNCER_RECHECK } else { RECHECK };
         let is_due =
-            |link: &super::Link| link.command == Some(id) && cx.now.mono.since(link.admission.checked_at) >= RECHECK;
+            |link: &super::Link| link.command == Some(id) && cx.now.mono.since(link.admission.checked_at) >= interval;
         if self.rechecks_stores && self.links.get(broker).is_some_and(is_due) {
             self.check_store(broker, cx);
         }

@@ -411,11 +411,15 @@ impl Links {
 
     // ---- timers ----
 
-    pub(crate) fn on_conn_timer(&mut self, id: ConnId, cx: &mut Cx<'_>) {
+    /// With `checks_store`, an idle command connection also reads the store id if that is due.
+    pub(crate) fn on_conn_timer(&mut self, id: ConnId, checks_store: bool, cx: &mut Cx<'_>) {
+        let was_idle = self.conns.get(id).is_some_and(|conn| conn.unanswered() == 0);
         self.check_deadline(id, cx);
         self.keep_alive(id, cx);
         self.renew_login(id, cx);
-        self.recheck_store(id, cx);
+        if was_idle && checks_store {
+            self.recheck_store(id, cx);
+        }
     }
 
     /// Closes a connection whose deadline has passed, or sends `PING` if it is an idle command connection.

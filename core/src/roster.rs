@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use self::copy::Count;
-pub(crate) use self::copy::RosterCopy;
+pub(crate) use self::copy::{RosterCopy, Server};
 pub(crate) use self::listing::{Listing, State};
 pub(crate) use self::origin::OwnEntry;
 use crate::announce::Keys;
@@ -169,9 +169,8 @@ impl Membership {
         self.counts.retain(|address, _| wanted(address));
     }
 
-    /// The command that brings a merged `copy` at `key` up to date, if it is not. `is_listed`: the server that holds the copy
-    /// has a listing itself.
-    pub(crate) fn repair(&self, key: &str, copy: &RosterCopy, is_listed: bool) -> Option<Command> {
+    /// The command that brings a merged `copy` at `key` up to date, if it is not.
+    pub(crate) fn repair(&self, key: &str, copy: &RosterCopy, server: Server) -> Option<Command> {
         let departed = || copy.listings().filter(|listing| listing.state().has_departed());
         let is_pruned = |it: &&Listing| !self.listings.contains_key(it.address()) && self.check(it).is_ok();
         let surplus = departed().count().saturating_sub(MAX_DEPARTED);
@@ -184,7 +183,7 @@ impl Membership {
         let news = self.listings.values().filter(is_news).filter(|listing| self.check(listing).is_ok());
         let mut obsolete: Vec<&Listing> = departed().collect();
         obsolete.sort();
-        copy.update(key, news, obsolete.into_iter().take(surplus).filter(is_pruned), is_listed)
+        copy.update(key, news, obsolete.into_iter().take(surplus).filter(is_pruned), server)
     }
 
     /// The number of listings of brokers that have not departed.

@@ -1,5 +1,6 @@
 //! `--bootstrap` on real servers. `sim/tests/sim/apps/bootstrap.rs` covers partitions and stale copies.
 
+mod fleets;
 mod trust;
 
 use std::collections::BTreeSet;
@@ -285,6 +286,7 @@ fn failures_name_the_address_and_the_cause() {
         ("127.0.0.1:1".into(), "--wait=3", 1, "127.0.0.1:1: Connection refused"),
         (format!("redis://nobody:secret@{address}"), "--wait=1h", 1, "WRONGPASS"),
         (address.clone(), "--name=other", 1, "it has another fleet name"),
+        (address.clone(), "--name=other", 1, "for `flota recur`, --fleet-name"),
         (format!("redis://{address}/2"), "--json", 2, "uses database 0"),
         ("redis://:secret@a:0".into(), "--json", 2, "--bootstrap"),
     ] {

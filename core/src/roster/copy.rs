@@ -16,11 +16,25 @@ use crate::reply::Reply;
 const SCRIPT: &str = include_str!("../scripts/listings.lua");
 /// The field that says that this server has a listing. A client may know the server by another address than the listed one.
 const LISTED: &str = "listed";
+/// The value of that field from the server's announcer or an operator.
+const CONFIRMED: &str = "1";
+/// Its value from any other process, which can only presume that an empty server is the listed one.
+const PRESUMED: &str = "presumed";
 /// The field that changes with the listings. The script computes it.
 const DIGEST: &str = "digest";
 /// The longest field and value together, in bytes. A count has up to 300 characters of text.
 const MAX_ENTRY_BYTES: usize = 2_048;
 const SHOWN_BYTES: usize = 80;
+
+/// What the writer of a repair knows about the server that holds the copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Server {
+    Unlisted,
+    /// Its address is listed.
+    Presumed,
+    /// The writer is its announcer or an operator, or the copy is a namespace's.
+    Confirmed,
+}
 
 /// What the counts say about an address. The greater one wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +72,7 @@ pub(crate) struct RosterCopy {
     counts: BTreeMap<Endpoint, Count>,
     stored_counts: Vec<StoredCount>,
     malformed: BTreeMap<Bytes, Bytes>,
-    is_listed: bool,
+    listed: Option<String>,
     digest: Option<String>,
 }
 
@@ -102,7 +116,13 @@ impl RosterCopy {
 
     /// Whether the server that holds this copy has a listing, at any address.
     pub(crate) fn is_listed(&self) -> bool {
-        self.is_listed
+        self.listed.is_some()
+    }
+
+    /// Whether a process has repaired this copy on the presumption that its server is a wiped member, and nothing confirms that
+    /// for the server with this address and store id.
+    pub(crate) fn is_presumed(&self, address: &Endpoint, store: &str) -> bool {
+        self.listed.as_deref() == Some(PRESUMED) && !self.addresses_of(store).any(|at| at == address)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -150,7 +170,7 @@ impl RosterCopy {
         key: &str,
         news: impl Iterator<Item = &'a Listing>,
         obsolete: impl Iterator<Item = &'a Listing>,
-        is_listed: bool,
+        server: Server,
     ) -> Option<Command> {
         let old = |listing: &Listing| match self.stored(listing) {
             Some(stored) => stored.value().into(),
@@ -158,26 +178,33 @@ impl RosterCopy {
         };
         let mut changes: Vec<[Bytes; 3]> = news.map(|it| [it.field().into(), old(it), it.value().into()]).collect();
         changes.extend(obsolete.map(|it| [it.field().into(), old(it), Bytes::new()]));
-        changes.extend((is_listed && !self.is_listed).then(|| [LISTED, "", "1"].map(Bytes::from)));
+        let mark = match server {
+            Server::Unlisted => None,
+            Server::Presumed => Some(PRESUMED),
+            Server::Confirmed => Some(CONFIRMED),
+        };
+        changes.extend(mark.filter(|_| !self.is_listed()).map(|mark| [LISTED, "", mark].map(Bytes::from)));
         (!changes.is_empty()).then(|| change(key, changes))
     }
 
     /// The command that makes an [inherited](Self::is_inherited) copy lead nowhere, on the server with this address and store id.
-    /// The counts stay, so that the doctor names the stores that do not return.
-    pub(crate) fn discard(&self, key: &str, address: &Endpoint, store: &str) -> Command {
+    /// The counts stay, so that the doctor names the stores that do not return. `own` is stored in the same step, or a
+    /// connected client of another fleet could repair the empty copy.
+    pub(crate) fn discard(&self, key: &str, address: &Endpoint, store: &str, own: Option<&Listing>) -> Command {
         let listings = self.listings().map(|it| [it.field(), it.value(), String::new()]);
-        let marks = [(LISTED, "1"), (DIGEST, self.digest().unwrap_or_default())];
+        let marks = [(LISTED, self.listed.as_deref().unwrap_or_default()), (DIGEST, self.digest().unwrap_or_default())];
         let marks = marks.map(|(field, value)| [field.into(), value.into(), String::new()]);
         let counts = self.stored_counts.iter().filter(|it| it.is_live || it.store == store).filter_map(|it| {
             let address = if it.store == store { address } else { &it.address };
             Some([it.store.clone(), it.value.clone(), it.unannounced(address)?])
         });
-        change(key, listings.chain(marks).chain(counts).map(|change| change.map(Bytes::from)).collect())
+        let own = own.map(|own| [own.field(), String::new(), own.value()]);
+        change(key, listings.chain(marks).chain(counts).chain(own).map(|change| change.map(Bytes::from)).collect())
     }
 
     fn add(&mut self, field: &str, value: &str) -> Option<()> {
         match field {
-            LISTED => self.is_listed = true,
+            LISTED => self.listed = Some(value.into()),
             _ if field.len() + value.len() > MAX_ENTRY_BYTES => return None,
             DIGEST => self.digest = Some(value.into()),
             _ if field.starts_with('@') => {

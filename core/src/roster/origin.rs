@@ -60,7 +60,7 @@ impl Membership {
             matches!(self.check(it), Err(Refusal::OtherName | Refusal::Unsigned | Refusal::BadSignature))
         };
         Some(if self.agrees(address, copy) {
-            if self.has_moved(address, store) { OwnEntry::Absent } else { OwnEntry::Same }
+            if self.has_moved(address, copy, store) { OwnEntry::Absent } else { OwnEntry::Same }
         } else if listings().any(|it| is_foreign(it) && !it.state().has_departed()) {
             OwnEntry::Foreign
         } else if listings().any(|it| !is_foreign(it)) || (self.counts.contains_key(address) && copy.has_count(address))
@@ -74,9 +74,8 @@ impl Membership {
     /// Whether `value`, from [`RosterCopy::read_entry`], is enough to show [`OwnEntry::Same`].
     pub(crate) fn is_confirmed_by(&self, address: &Endpoint, value: &str, store: Option<&str>) -> bool {
         let is_same = |known: &Listing| Listing::decode(&known.field(), value).is_some_and(|it| is_same(known, &it));
-        !self.counts.contains_key(address)
-            && self.listing(address).is_some_and(is_same)
-            && !self.has_moved(address, store)
+        let known = self.listing(address).filter(|_| !self.counts.contains_key(address));
+        known.is_some_and(|known| is_same(known) && known.store().is_none_or(|listed| Some(listed) == store))
     }
 
     /// Whether `copy` has a live member in common with this fleet.
@@ -111,9 +110,9 @@ impl Membership {
     }
 
     /// Whether the server at an announced `address` has the data of another member, and thus that member's copy.
-    fn has_moved(&self, address: &Endpoint, store: Option<&str>) -> bool {
+    fn has_moved(&self, address: &Endpoint, copy: &RosterCopy, store: Option<&str>) -> bool {
         let listed = self.listing(address).and_then(Listing::store);
-        store.is_some() && listed.is_some() && listed != store && self.listings().any(|it| it.store() == store)
+        store.is_some() && listed.is_some() && listed != store && copy.listings().any(|it| it.store() == store)
     }
 }
 

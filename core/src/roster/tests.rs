@@ -31,7 +31,7 @@ impl Hash {
     /// Merges this copy, and applies the repair.
     fn exchange(&mut self, membership: &mut Membership) -> Vec<Refusal> {
         let refusals = membership.merge(&self.copy(), 1_000_000);
-        if let Some(Command::Raw(words)) = membership.repair("key", &self.copy(), false) {
+        if let Some(Command::Raw(words)) = membership.repair("key", &self.copy(), Server::Unlisted) {
             for change in words[4..].chunks(3) {
                 let [field, old, new] = [0, 1, 2].map(|at| String::from_utf8(change[at].to_vec()).unwrap());
                 assert_eq!(self.0.insert(field, new).unwrap_or_default(), old);

@@ -33,6 +33,8 @@ const REUSE: Duration = Duration::from_secs(1);
 const UNCOUNTED_MS: u64 = 900_000;
 /// The contents of a broker without an announcer, whose count is never renewed.
 pub(super) const UNCOUNTED: &str = "an unknown number of messages";
+/// Why a store has vanished, if its server is running.
+pub(super) const WITHOUT_DATA: &str = "its address returned without its data";
 
 impl Admin {
     /// Returns the brokers that belong to the fleet, whether or not they are available, sorted by address.
@@ -99,7 +101,7 @@ impl Admin {
         let key = KeySpace { database: None, namespace: namespace.map(String::from) }.key(ROSTER);
         let now_ms = self.now_ms().await?;
         for own in self.ready_in(&self.client.fleet()).iter().filter(|it| it.info.address == entry.address) {
-            own.discard_inherited(&key, &entry.store_id).await?;
+            own.discard_inherited(&key, &entry.store_id, false).await?;
         }
         let written = self.edit_roster(&key, Some(&entry.address), |roster| {
             let known = roster.get(&entry.store_id);

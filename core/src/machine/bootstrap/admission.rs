@@ -20,7 +20,7 @@ use crate::effect::{Cx, RosterTag};
 use crate::mutant::Mutant;
 use crate::output::{Unready, UnreadyReason};
 use crate::reply::{ErrorClass, Reply};
-use crate::roster::{OwnEntry, RosterCopy, State};
+use crate::roster::{Listing, OwnEntry, RosterCopy, State};
 
 /// How long a new server's announcer may need to list it. Nothing is assumed or reported before that.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -40,8 +40,8 @@ pub(super) enum Verdict {
     Member,
     /// The server is a wiped member, or has taken its address. That cannot be decided, and it counts as the member.
     Assumed,
-    /// A replica has not received the roster yet.
-    Syncing,
+    /// The copy is neither merged nor repaired, and nothing is wrong with the server.
+    Skipped,
     Inherited,
     Stranger,
 }
@@ -110,13 +110,19 @@ impl Bootstrap {
         let entry = self.membership.own_entry(address, copy, self.trust(address).and_then(Trust::store));
         let verdict = match entry.filter(|_| !is_own && !cx.mutant(Mutant::StrangerAdmitted)) {
             None if self.is_inherited(address, copy, cx) => Verdict::Inherited,
+            None if self.has_better_source(address, copy) => Verdict::Skipped,
             None | Some(OwnEntry::Same) => Verdict::Member,
             Some(OwnEntry::Foreign) => Verdict::Stranger,
             // The server process is the one that was admitted, so only its copy is wrong.
-            Some(_) if is_admitted => Verdict::Member,
+            Some(entry) if is_admitted && (entry == OwnEntry::Absent || self.membership.overlaps(copy)) => {
+                Verdict::Member
+            }
             Some(entry) => self.judge_changed(address, entry, copy, cx),
         };
         let assumption = (verdict == Verdict::Assumed).then(|| self.assumption(address, copy)).flatten();
+        // A wiped member has only its own fleet's listings.
+        let has_other_members = || entry == Some(OwnEntry::Other) && !self.newcomers(copy).is_empty();
+        let is_certain = verdict == Verdict::Stranger && (entry == Some(OwnEntry::Foreign) || has_other_members());
         let Some(trust) = self.peers.get_mut(address).map(Peer::trust_mut) else { return verdict };
         let warning = match verdict {
             Verdict::Member => {
@@ -124,10 +130,9 @@ impl Bootstrap {
                 None
             }
             Verdict::Assumed => assumption,
-            Verdict::Syncing | Verdict::Inherited => None,
+            Verdict::Skipped | Verdict::Inherited => None,
             Verdict::Stranger => {
                 trust.doubt(cx.now.mono);
-                let is_certain = entry == Some(OwnEntry::Foreign);
                 let evidence = if is_certain { "another fleet lists it" } else { "no member lists its store" };
                 let message = format!("{}, and {evidence}, so it is not used", remedy::STRANGER);
                 (is_certain || trust.doubted_for(cx.now.mono) >= PATIENCE)
@@ -149,8 +154,11 @@ impl Bootstrap {
         let is_managed = is_active && self.membership.listing(address).is_some_and(|it| it.store().is_none());
         let is_alone = || self.newcomers(copy).is_empty();
         // No announcer lists a managed server again after a wipe.
-        if is_absent && is_managed && (self.membership.overlaps(copy) || (!copy.is_listed() && is_alone())) {
+        if is_absent && is_managed && self.membership.overlaps(copy) {
             return Verdict::Member;
+        }
+        if is_absent && is_managed && has_waited && !copy.is_listed() && is_alone() {
+            return Verdict::Assumed;
         }
         if self.seed_of(address).is_some() {
             return match entry {
@@ -164,7 +172,8 @@ impl Bootstrap {
         let is_dead = |seed| self.peers.get(seed).is_some_and(|peer| peer.silence(cx.now.mono) >= DEAD_AFTER);
         let is_last_resort = self.seeds.keys().all(is_dead) && (self.own.is_some() || self.polled().next().is_none());
         match entry {
-            OwnEntry::Absent if state == Some(State::Replica) => Verdict::Syncing,
+            // It has not received its primary's data yet.
+            OwnEntry::Absent if state == Some(State::Replica) => Verdict::Skipped,
             OwnEntry::Other if is_last_resort && has_waited && is_alone() => Verdict::Assumed,
             _ => Verdict::Stranger,
         }
@@ -178,27 +187,43 @@ impl Bootstrap {
         copy.is_inherited(&addresses, trust.and_then(Trust::store), None)
             && !trust.is_some_and(Trust::is_proven)
             && !self.membership.overlaps(copy)
-            && !self.membership.live_in(copy).is_empty()
+            // A process with the wrong name or key must be told so, and an announcer must still join during a rename.
+            && (self.membership.state(address).is_some() || !self.membership.live_in(copy).is_empty())
             && !cx.mutant(Mutant::InheritedRosterFollowed)
+    }
+
+    /// Whether some fleet has only presumed the server to be its own, and another bootstrap address may know better. The server
+    /// can be a new broker whose announcer is about to discard that copy.
+    fn has_better_source(&self, address: &Endpoint, copy: &RosterCopy) -> bool {
+        let is_pending = |seed| seed != address && self.peers.get(seed).is_some_and(|peer| !peer.has_result());
+        copy.is_presumed(address, self.trust(address).and_then(Trust::store).unwrap_or_default())
+            && !self.membership.overlaps(copy)
+            && (!self.membership.is_empty() || self.seeds.keys().any(is_pending))
+            && self.own.is_none()
     }
 
     /// The warning for a server that is adopted. A connected client also reports a changed store id by itself.
     fn assumption(&self, address: &Endpoint, copy: &RosterCopy) -> Option<Diagnostic> {
         let newcomers = self.newcomers(copy);
+        let own = copy.listings().find(|listing| listing.address() == address).map(Listing::state);
         let names: Vec<String> = newcomers.iter().take(NAMED).map(ToString::to_string).collect();
-        let assumed = match names.join(", ") {
-            _ if newcomers.is_empty() && self.seed_of(address).is_some() => return None,
-            _ if newcomers.is_empty() => {
-                "no bootstrap address answers, so it is assumed to be that broker after a wipe".into()
+        let more = if newcomers.len() > NAMED { " and more" } else { "" };
+        let assumed = match own {
+            // A replica gets another store id when it synchronizes.
+            Some(State::Replica) if self.membership.state(address) == own => return None,
+            _ if !newcomers.is_empty() => {
+                format!("it is a bootstrap address, so its members join: {}{more}", names.join(", "))
             }
-            names if newcomers.len() > NAMED => {
-                format!("it is a bootstrap address, so its members join: {names} and more")
-            }
-            names => format!("it is a bootstrap address, so its members join: {names}"),
+            None => "no fleet has listed it, so it is assumed to be that broker after a wipe".into(),
+            Some(_) if self.seed_of(address).is_some() => return None,
+            Some(_) => "no bootstrap address answers, so it is assumed to be that broker after a wipe".into(),
         };
-        let warning = Diagnostic::warning("store_replaced", format!("the server is not the listed broker; {assumed}"));
-        let remedy = "if it belongs to another fleet, stop that fleet, give it its own --name, and run `flota roster remove` \
-                      for its brokers";
+        let warning = Diagnostic::warning(
+            "store_replaced",
+            format!("the server does not have the listed broker's entry; {assumed}"),
+        );
+        let remedy = "if the server is not meant for this fleet, stop it, and run `flota roster remove` for it and for any \
+                      broker that it has brought";
         Some(warning.with_broker(address.clone()).with_remedy(remedy))
     }
 

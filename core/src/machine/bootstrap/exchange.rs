@@ -16,7 +16,7 @@ use crate::key::{ROSTER, STORE};
 use crate::mutant::Mutant;
 use crate::output::{Unready, UnreadyReason};
 use crate::reply::{ErrorClass, ErrorReply, Reply};
-use crate::roster::{RosterCopy, State};
+use crate::roster::{RosterCopy, Server, State};
 
 /// How long a client makes no repair after one was denied.
 const DENIED_PAUSE: Duration = Duration::from_secs(60);
@@ -115,7 +115,7 @@ impl Bootstrap {
         } else if !matches!(tag, RosterTag::Repair { .. }) {
             match self.examine(address, &copy, is_poll, cx) {
                 Verdict::Member | Verdict::Assumed => {}
-                Verdict::Syncing => return Ok(None),
+                Verdict::Skipped => return Ok(None),
                 Verdict::Inherited => return self.on_inherited(address, &copy, cx),
                 Verdict::Stranger => return Err(stranger()),
             }
@@ -130,7 +130,12 @@ impl Bootstrap {
             self.polls.set_confined(is_confined);
         }
         self.merge(address, copy, cx);
-        let repair = self.membership.repair(self.key(is_confined), copy, self.membership.state(address).is_some());
+        let server = match self.membership.state(address) {
+            None => Server::Unlisted,
+            Some(_) if self.own.as_ref().is_some_and(|own| own.is_at(address)) => Server::Confirmed,
+            Some(_) => Server::Presumed,
+        };
+        let repair = self.membership.repair(self.key(is_confined), copy, server);
         let repair = repair.filter(|_| !(copy.is_listed() && cx.mutant(Mutant::RosterUnrepaired)));
         self.polls.set_digest(copy.digest().filter(|_| repair.is_none() && !self.membership.relies_on_counts()));
         match tag {

@@ -37,6 +37,8 @@ pub(super) struct Own {
     unchecked: Option<String>,
     /// The broker has just come up, and no exchange with its own server has ended since.
     is_storing: bool,
+    /// The server was a replica until it came up.
+    is_promoted: bool,
 }
 
 impl Own {
@@ -71,8 +73,9 @@ impl Bootstrap {
     pub(crate) fn on_up(&mut self, address: &Endpoint, store: &str, cx: &Cx<'_>) {
         if let Some(own) = self.own.as_mut().filter(|own| own.store.as_deref() != Some(store)) {
             let (at, id, unchecked) = (Some(address.clone()), Some(store.into()), own.unchecked.take());
+            let (changed_at, is_promoted) = (cx.now.mono, own.replica_of.is_some());
             *own =
-                Own { address: at, store: id, changed_at: cx.now.mono, unchecked, is_storing: true, ..Own::default() };
+                Own { address: at, store: id, changed_at, unchecked, is_storing: true, is_promoted, ..Own::default() };
             self.membership.set(address, State::Up, Some(store), wall_ms(cx));
             self.spread(true, cx);
         }
@@ -104,16 +107,22 @@ impl Bootstrap {
     /// The command that deletes what an announcer's server has inherited with another server's data, if its `copy` has that.
     /// The broker then finds its fleet through the bootstrap addresses. `tag` identifies the command that has returned the copy.
     pub(super) fn discard_inherited(&mut self, copy: &RosterCopy, tag: RosterTag, cx: &mut Cx<'_>) -> Option<Command> {
-        let (key, own) = (String::from(self.key(tag.is_confined())), self.own.as_mut()?);
+        let (key, has_joined) = (String::from(self.key(tag.is_confined())), self.has_joined());
+        let own = self.own.as_mut()?;
         let (address, store) = (own.address.as_ref()?, own.unchecked.as_deref()?);
-        let name = self.membership.listing(address).map(Listing::name);
-        let is_inherited = copy.is_inherited(core::slice::from_ref(address), Some(store), name);
+        let listing = self.membership.listing(address);
+        let is_inherited = copy.is_inherited(core::slice::from_ref(address), Some(store), listing.map(Listing::name));
         if let RosterTag::Discard { .. } = tag {
-            let message = "deleted the roster that the server had from another address; the broker joins the fleet of its \
+            let message = "deleted a roster that was written for another server; the broker joins the fleet of its \
                            bootstrap addresses";
             cx.report(Diagnostic::info("roster_discarded", message).with_broker(address.clone()));
-        } else if is_inherited && !cx.mutant(Mutant::InheritedRosterKept) {
-            return Some(copy.discard(&key, address, store));
+        } else if is_inherited && !has_joined && (own.is_promoted || own.replica_of.is_some()) {
+            let message = "no bootstrap address answers, so the promoted replica is assumed to belong to the fleet of its former \
+                           primary, and not to be a copy";
+            let warning = Diagnostic::warning("roster_inherited", message).with_broker(address.clone());
+            cx.report(warning.with_remedy("give the announcer bootstrap addresses that answer"));
+        } else if (is_inherited || copy.is_presumed(address, store)) && !cx.mutant(Mutant::InheritedRosterKept) {
+            return Some(copy.discard(&key, address, store, listing));
         }
         own.unchecked = None;
         None

@@ -14,7 +14,7 @@ use crate::key::ROSTER;
 use crate::op::{OpError, Refused};
 use crate::options::KeySource;
 use crate::reply::ErrorReply;
-use crate::roster::{Listing, MAX_MEMBERS, Membership, RosterCopy, Rules, State};
+use crate::roster::{Listing, MAX_MEMBERS, Membership, RosterCopy, Rules, Server, State};
 
 impl Admin {
     /// Gives `address` the state that `decide` returns for its newest listing, which may be one that clients refuse. Returns the
@@ -86,8 +86,8 @@ impl Admin {
             |it: &&Broker| it.info.address == *new || (!it.info.is_static && seeds.contains(&it.info.address));
         for broker in self.ready_in(&self.client.fleet()).iter().filter(is_candidate) {
             let store = broker.store().await?;
-            unless_refused(broker.discard_inherited(ROSTER, &store).await)?;
-            broker.discard_inherited(&self.own_roster(), &store).await?;
+            unless_refused(broker.discard_inherited(ROSTER, &store, broker.info.address == *new).await)?;
+            broker.discard_inherited(&self.own_roster(), &store, broker.info.address == *new).await?;
         }
         Ok(())
     }
@@ -136,12 +136,15 @@ impl Broker {
         }
     }
 
-    /// Discards the roster at `key` if it was written for another address. `store` is this broker's store id.
-    pub(super) async fn discard_inherited(&self, key: &str, store: &str) -> Result<(), Error> {
+    /// Discards the roster at `key` if it was written for another address. `store` is this broker's store id. A broker that
+    /// `is_added` also loses a roster that a fleet has only presumed to be its own.
+    pub(super) async fn discard_inherited(&self, key: &str, store: &str, is_added: bool) -> Result<(), Error> {
         let (address, copy) =
             (&self.info.address, self.read(RosterCopy::read_by_script(key), RosterCopy::parse).await?);
-        if copy.is_inherited(core::slice::from_ref(address), Some(store), None) {
-            self.read(copy.discard(key, address, store), RosterCopy::parse).await?;
+        if copy.is_inherited(core::slice::from_ref(address), Some(store), None)
+            || (is_added && copy.is_presumed(address, store))
+        {
+            self.read(copy.discard(key, address, store, None), RosterCopy::parse).await?;
         }
         Ok(())
     }
@@ -153,7 +156,8 @@ impl Broker {
     }
 
     async fn repair(&self, membership: &Membership, key: &str, copy: &RosterCopy) -> Result<(), Error> {
-        match membership.repair(key, copy, membership.state(&self.info.address).is_some()) {
+        let server = membership.state(&self.info.address).map_or(Server::Unlisted, |_| Server::Confirmed);
+        match membership.repair(key, copy, server) {
             Some(command) => self.read(command, RosterCopy::parse).await.map(drop),
             None => Ok(()),
         }

@@ -27,6 +27,15 @@ fn no_message_or_listing_crosses_and_each_fleet_converges() {
     check(seeds(), |seed| scenario(&Pool::new(seed))).unwrap();
 }
 
+/// In the first, a copy of one member takes another's address, and its original is replaced later. In the second, an announcer
+/// visits its own restored server before it has checked it. In the third, a server is copied soon after `FLUSHALL`.
+#[test]
+fn seeds_with_rare_faults_pass() {
+    for seed in [29, 37, 85_100_319] {
+        scenario(&Pool::new(seed)).run().unwrap();
+    }
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn each_rule_is_needed() {
@@ -229,7 +238,10 @@ impl Operator {
             sleep(SECOND).await;
             problems = self.pool.wrong_views();
             for server in FLEETS.into_iter().flat_map(|fleet| self.pool.members(fleet)) {
-                problems.extend(self.pool.wrong_roster(server, &self.roster_on(server).await));
+                let (store, roster) = self.snapshot(server).await.unwrap_or_default();
+                problems.extend(self.pool.wrong_roster(server, &roster));
+                let is_listed = roster.iter().any(|entry| entry.contains(&format!(" up {store} ")));
+                problems.extend((!is_listed).then(|| format!("server {server} is not listed with its store id")));
             }
             problems.extend(self.pool.stranded());
             if problems.is_empty() {

@@ -21,10 +21,11 @@ pub(crate) const PHRASES: &[(&str, &str, &str)] = &[
     ("(--dedupe)", "(option {})", "dedupe"),
     ("(--replicas)", "(option {})", "replicas"),
     ("(--keep for", "(option {} for", "keep"),
+    (" (for `flota recur`, --fleet-name)", "", ""),
     ("name with --name", "name with the option {}", "name"),
     ("pass --announce-key-file", "set the option {}", "announce_key_file"),
     ("widen --allow", "widen the option {}", "allow"),
-    ("address to --bootstrap", "address to the option {}", "bootstrap"),
+    ("add it to --bootstrap", "add it to the option {}", "bootstrap"),
 ];
 
 const PYTHON_TYPES: &[(&str, &str)] = &[

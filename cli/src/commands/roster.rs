@@ -46,7 +46,11 @@ async fn list(client: &Client, bootstraps: bool, json: bool) -> Result<(), Failu
     let has_left = |broker: &BrokerSnapshot| fleet.iter().any(|it| it.id == broker.id && it.leaving);
     // A listed broker may never have been counted in this namespace.
     for broker in brokers.iter().filter(|broker| bootstraps && !has_left(broker)) {
-        if !entries.iter().any(|entry| entry.address == broker.address) {
+        // The entry of lost messages does not describe the running server.
+        let is_lost = |entry: &RosterEntry| {
+            entry.unprocessed > 0 && broker.store_id.as_ref().is_some_and(|id| *id != entry.store_id)
+        };
+        if !entries.iter().any(|entry| entry.address == broker.address && !is_lost(entry)) {
             let mut entry = RosterEntry::new(
                 broker.store_id.clone().unwrap_or_default(),
                 broker.address.clone(),

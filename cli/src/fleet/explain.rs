@@ -103,7 +103,8 @@ fn remedy(config: &Config, inspection: &Inspection) -> String {
         );
     }
     if stats.other_name > 0 {
-        return "pass the fleet's name with --name; `flota watch --name '*'` shows the brokers of all fleets"
+        return "if one of those fleets is yours, pass its name with --name (for `flota recur`, --fleet-name); `flota watch \
+                --name '*'` shows the brokers of all fleets"
             .to_string();
     }
     if stats.not_allowed > 0 {

@@ -18,19 +18,14 @@ pub(crate) const NOT_ANNOUNCED: &str = "check the announcers, the fleet name and
 pub(crate) const MAXCLIENTS: &str = "raise maxclients on the server, and its limit on open files (`ulimit -n`) to at \
     least 32 more; or close other connections";
 
-/// How the reason for refusing a sharded server begins.
-pub(crate) const SHARDED: &str = "the server is sharded, and refuses scripts whose keys are in different hash slots";
-/// How the reason for refusing a server like Dragonfly begins.
-pub(crate) const UNDECLARED_KEYS: &str = "the server refuses scripts that use undeclared keys";
-
 /// How the reason for refusing a server that has taken a broker's address begins.
 pub(crate) const STRANGER: &str = "the server at this address does not have the broker's data";
 /// How the reason for not following an inherited roster begins.
 pub(crate) const INHERITED: &str = "the server has the roster of another server, as after a restore";
 pub(crate) const DISCARD_INHERITED: &str = "run `flota announce --bootstrap` beside the server, or add it with `flota roster \
     add`; both delete that roster. For a separate fleet, give them no address of the original fleet";
-const REUSED: &str = "if the server belongs to another fleet, or the broker is gone for good, run `flota roster remove` \
-    with this address; otherwise start the server's announcer, and check its bootstrap addresses";
+const REUSED: &str = "a wiped or restored broker of this fleet rejoins through its announcer, or else with `flota roster add`; \
+    if the server belongs to another fleet, run `flota roster remove` with this address";
 
 /// The code of diagnostics and findings about a lack of file descriptors.
 pub(crate) const OUT_OF_DESCRIPTORS: &str = "out_of_descriptors";
@@ -80,12 +75,6 @@ pub(crate) fn for_connection(why: &Unready) -> &'static str {
         UnreadyReason::Refused if why.detail.starts_with(INHERITED) => DISCARD_INHERITED,
         UnreadyReason::Refused => "check the address and that the server is running",
         UnreadyReason::Timeout => "check the server's load and the network path to it",
-        UnreadyReason::NotRedis if why.detail.starts_with(SHARDED) => {
-            "use a database with one shard: turn clustering off in Redis Cloud, or choose the policy NoCluster in Azure"
-        }
-        UnreadyReason::NotRedis if why.detail.starts_with(UNDECLARED_KEYS) => {
-            "use Redis or Valkey, or start Dragonfly with --default_lua_flags=allow-undeclared-keys"
-        }
         UnreadyReason::NotRedis => "check that the address belongs to a single Redis or Valkey server",
         UnreadyReason::Loading => "wait until the server has loaded its data",
         UnreadyReason::Replica => "use the primary's address, or promote this replica",

@@ -10,6 +10,7 @@ use super::settings::SAVE_HINT;
 use super::text::{Commands, count, duration};
 use crate::config::Endpoint;
 use crate::diagnostic::{Diagnostic, Level, SignatureRefusals, remedy};
+use crate::driver::admin::roster::WITHOUT_DATA;
 use crate::driver::admin::{BrokerSnapshot, BrokerState, RosterEntry, Snapshot};
 use crate::driver::client::BrokerInfo;
 use crate::output::UnreadyReason;
@@ -162,11 +163,17 @@ fn vanished(broker: &BrokerSnapshot, now_ms: u64, commands: &Commands) -> Findin
         true => format!("run {}", commands.flota("roster remove", &[&address], &[])),
         false => "dismiss it on the dashboard".into(),
     };
-    let hint = format!(
-        "start the server with its data and its announcer; {} shows its error. If it is gone for good, send its messages \
-         again and {forget}. Do only the latter if this fleet is a restored copy of the broker's",
-        commands.doctor_on(&address)
-    );
+    let hint = if cause.starts_with(WITHOUT_DATA) {
+        format!(
+            "send the lost messages again, or restore a backup on a new broker. Then {forget}, which keeps the running server"
+        )
+    } else {
+        format!(
+            "if it belongs to this fleet, start the server with its data and its announcer; {} shows its error. If it is gone \
+             for good, send its messages again and {forget}. If this fleet is a restored copy of another, only remove it",
+            commands.doctor_on(&address)
+        )
+    };
     Finding::new(level, "broker_vanished", format!("{message} ({cause})"), hint)
 }
 

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::missing::Members;
 use crate::config::Endpoint;
-use crate::driver::admin::roster::Roster;
+use crate::driver::admin::roster::{Roster, WITHOUT_DATA};
 use crate::driver::admin::snapshot::Requests;
 use crate::driver::admin::snapshot::model::{BrokerSnapshot, BrokerState, Counts, TopicKind, TopicSnapshot};
 use crate::driver::admin::snapshot::rates::{Counters, Rates};
@@ -152,7 +152,7 @@ impl Known {
     fn vanished(mut self, members: &[Reading]) -> Self {
         let is_here = |member: &Reading| member.broker.state.was_read() && member.broker.address == self.broker.address;
         self.is_replaced |= members.iter().any(is_here);
-        let cause = if self.is_replaced { "its address returned without its data" } else { "it left the fleet" };
+        let cause = if self.is_replaced { WITHOUT_DATA } else { "it left the fleet" };
         (self.broker.state, self.broker.cause) = (BrokerState::Vanished, Some(cause.into()));
         (self.broker.send_rate, self.counters) = (None, None);
         self

@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::driver::admin::RosterEntry;
-use crate::driver::admin::roster::{Roster, RosterState, UNCOUNTED};
+use crate::driver::admin::roster::{Roster, RosterState, UNCOUNTED, WITHOUT_DATA};
 use crate::driver::admin::snapshot::model::{BrokerSnapshot, BrokerState};
 use crate::driver::client::BrokerInfo;
 use crate::key::DRAINED_MS;
@@ -59,7 +59,7 @@ impl Members<'_> {
             }
             let cause = match known.iter().find(|broker| broker.address == entry.address) {
                 Some(other) if other.store_id.is_none() || entry.unprocessed == 0 => return None,
-                Some(_) => "its address returned without its data",
+                Some(_) => WITHOUT_DATA,
                 None if !self.is_discovered => return None,
                 // It has joined during the snapshot.
                 None if self.fleet.iter().any(|info| info.address == entry.address && !info.leaving) => return None,

@@ -23,12 +23,12 @@ SECURITY = {
 class Load:
     """Creates a pod as the release's notes describe. Each body starts with a unique name, which the ledger records."""
 
-    def __init__(self, test, send_flags=(), env=None, tag="current", pod="load"):
+    def __init__(self, test, send_flags=(), env=None, tag="current", pod="load", release="flota"):
         """`env` changes the variables of the notes, and None as a value removes one."""
         self._test, self._send_flags, self._pod = test, send_flags, pod
         self._backlog, self._consumers = [], []
         self._producer, self._written, self._stopping = None, 0, threading.Event()
-        test.kubectl("create", "-f-", stdin=json.dumps(self._manifest(env or {}, tag)))
+        test.kubectl("create", "-f-", stdin=json.dumps(self._manifest(env or {}, tag, release)))
         test.wait_for_pod(pod)
 
     def flota(self, *args, **options):
@@ -112,8 +112,8 @@ class Load:
                 lines.write(b"live-%d\n" % self._written)
                 lines.flush()
 
-    def _manifest(self, env, tag):
-        template = re.search(r"^  metadata:\n(  .*\n)+", self._test.helm("get", "notes", "flota"), re.MULTILINE)[0]
+    def _manifest(self, env, tag, release):
+        template = re.search(r"^  metadata:\n(  .*\n)+", self._test.helm("get", "notes", release), re.MULTILINE)[0]
         text = "apiVersion: v1\nkind: Pod\n" + textwrap.dedent(template)
         pod = json.loads(self._test.kubectl("label", "--local", "-f-", "--output=json", "app=load", stdin=text))
         pod["metadata"]["name"] = self._pod

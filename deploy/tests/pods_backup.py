@@ -4,10 +4,10 @@ import json
 import re
 
 from load import Load
-from pods import NODE, REPOSITORY, SMALL, PodTestCase, on_node
+from pods import NODE, REPOSITORY, SMALL, VALUES, PodTestCase, on_node
 from support import ROOT, json_lines
 
-BACKUP, RESTORE = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/backup.md").read_text(), re.DOTALL)
+BACKUP, RESTORE, STAGING = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/backup.md").read_text(), re.DOTALL)
 CLAIM = {
     "apiVersion": "v1",
     "kind": "PersistentVolumeClaim",
@@ -48,6 +48,36 @@ class Backup(PodTestCase):
 
         self.restore_whole_fleet()
         self.wait_for(lambda: min(load.received().values()) >= 2, "the restored backlog was not delivered again")
+
+    def test_a_staging_copy_stays_apart_from_its_original(self):
+        self.install({"drain": {"enabled": False}, "backup": {"schedule": "0 0 29 2 *"}})
+        self.wait_for_rollout()
+        production = Load(self)
+        production.add_backlog(300)
+        take_backup(self)
+        production.start()
+
+        # With the same name, password and key, only the bootstrap addresses tell the fleets apart.
+        shared = {"auth": {"existingSecret": "flota-auth"}, "signing": {"existingSecret": "flota-signing"}}
+        values = self.folder / "staging.yaml"
+        values.write_text(json.dumps(VALUES | shared | {"drain": {"enabled": False}}))
+        values.chmod(0o644)
+        stores = " ".join(path.stem for path in self.volume("flota-backups").glob("latest/*.rdb"))
+        run_page(self, STAGING.replace("staging.yaml", str(values)), f"STORES={stores}", f"IMAGE={REPOSITORY}:current")
+        self.wait_for_rollout()
+        staging = Load(self, pod="staging", release="flota-staging")
+        self.wait_for(lambda: not self.missing(staging), "the copy's roster still has a broker of the original")
+
+        intruder = staging.consume("live")
+        staging.flota("send", "live", stdin="staging\n" * 90)
+        self.wait_for(lambda: staging.received()["staging"] == 90, "the copy did not get its own messages")
+        copied = staging.flota("consume", "backlog", "--group=ledger", "--max=300")
+        self.assertEqual(len(copied.splitlines()), 300)
+        self.assertEqual(production.verify(), 0)
+        self.assertEqual(set(intruder.stdout().split()), {"staging"})
+        rosters = [json_lines(load.flota("roster", "--json")) for load in (production, staging)]
+        self.assertEqual([len(roster) for roster in rosters], [3, 3])
+        self.assertEqual(len({entry["address"] for roster in rosters for entry in roster}), 6)
 
     def restore_whole_fleet(self):
         """The new fleet has replicas."""

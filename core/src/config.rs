@@ -317,6 +317,8 @@ pub struct Timing {
     /// least once a second.
     pub backoff_base: Duration,
     /// The maximum reconnect delay. It must not be below `backoff_base`. Default 30 s.
+    ///
+    /// While a send or a call waits for a broker, the delay is at most 1.5 s, unless the server has rejected the client.
     pub backoff_cap: Duration,
     /// How long a connection must stay ready before the reconnect delay is reset to `backoff_base`. Default 10 s.
     pub stable_after: Duration,

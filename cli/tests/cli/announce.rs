@@ -141,7 +141,8 @@ fn an_advertised_address_of_another_host_is_broadcast_by_the_default_route() {
         shell("ip route add default dev eth0");
         let (_server, watch) = (open_server(), watch_from_other_host());
         let _announcer = Running::start(&["announce", "--advertise", "192.0.2.7"]);
-        assert_eq!(watch.until(|line| line["event"] == "announced")["address"], "192.0.2.7:6379");
+        // A broker that is announced while the watch starts gets no `announced` event.
+        assert_eq!(watch.until(|line| line["guid"].is_string())["address"], "192.0.2.7:6379");
     });
 }
 

@@ -128,6 +128,10 @@ impl Peer {
         self.is_reachable &= !is_silent || self.is_member();
         if is_silent && !remedy::is_stranger(why) {
             self.trust.on_silent();
+            // The exchange that obtains a proof ends with this failure.
+            if why.detail != remedy::INHERITED {
+                self.trust.forget_proof();
+            }
         }
     }
 
@@ -215,5 +219,23 @@ impl Peer {
         }
         let failures = if let Some(Err((_, failures))) = self.result { failures.saturating_add(1) } else { 0 };
         (self.visit, self.pause.0, self.result) = (None, now, Some(result.map_err(|why| (why, failures))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proof_outlasts_its_exchange_but_not_its_server() {
+        let refused = |detail: &str| Err(Unready { reason: UnreadyReason::Refused, detail: detail.into() });
+        let mut peer = Peer::new(Mono(0));
+        peer.trust_mut().on_proven();
+
+        peer.end_visit(refused(remedy::INHERITED), Mono(0));
+        assert!(peer.trust().is_proven());
+
+        peer.end_visit(refused("connection refused"), Mono(0));
+        assert!(!peer.trust().is_proven());
     }
 }

@@ -68,6 +68,10 @@ impl Trust {
         self.is_proven = true;
     }
 
+    pub(super) fn forget_proof(&mut self) {
+        self.is_proven = false;
+    }
+
     pub(super) fn may_prove(&self, now: Mono) -> bool {
         self.last_proof.is_none_or(|(at, pause)| now.since(at) >= pause)
     }

@@ -1,9 +1,9 @@
 //! The connection handshake.
 //!
 //! The first round trip is `HELLO 3 [AUTH …] SETNAME …`. If the server does not support it, the connection uses RESP2
-//! with `AUTH` and `CLIENT SETNAME`. `SELECT` follows if the broker has a database number, and then the [`admission`]. The last round trip reads
-//! the client id, `INFO`, the store id and the server's time, and checks the [`capability`] to run scripts. It ends with `PING`, because `HELLO` succeeds even while
-//! a server is loading.
+//! with `AUTH` and `CLIENT SETNAME`. `SELECT` follows if the broker has a database number, and then the [`admission`].
+//! The last round trip reads the client id, `INFO` and the store id, checks the [`capability`] to run scripts, and reads
+//! the server's time. It ends with `PING`, because `HELLO` succeeds even while a server is loading.
 
 use alloc::string::{String, ToString};
 
@@ -149,8 +149,9 @@ impl Links {
             let name_store = self.name_store();
             self.emit(id, name_store, Route::Own(Own::NameStore), cx);
             self.emit(id, Command::ReadStore, Route::Own(Own::Store), cx);
-            self.emit(id, Command::Time, Route::Own(Own::Time), cx);
             self.emit(id, capability::check(), Route::Own(Own::Capability), cx);
+            // The replies arrive together, so a slow command after `TIME` would set the known clock back.
+            self.emit(id, Command::Time, Route::Own(Own::Time), cx);
             self.emit(id, Command::Ping, Route::Own(Own::Ping), cx);
         }
     }

@@ -53,6 +53,8 @@ fn a_waiting_drain_reuses_its_walk_and_still_finds_a_new_topic() {
     leaving.ask(&["XADD", "stream:topic:new:p:0", "*", "payload", "x"]);
     std::thread::sleep(std::time::Duration::from_secs(4));
     leaving.ask(&["SET", MARK, "1"]);
+    // The drain logs nothing while it walks and copies the records.
+    eventually(|| (staying.count(&["DBSIZE"]), calls(&leaving, "scan")), |(keys, _)| *keys > 40_000);
     announcer.ended_after(SILENT_DRAIN).succeeded();
 
     assert_eq!(staying.count(&["XLEN", "stream:topic:new:p:0"]), 1);

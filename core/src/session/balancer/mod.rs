@@ -136,8 +136,10 @@ impl Balancer {
     /// Whether a broker's run goes on, or it has turns to make up.
     fn continues_turn(&mut self, broker: BrokerId, run: u32, cx: &Cx<'_>) -> bool {
         let (member, extra) = (self.brokers.get_or_default(broker), run - 1);
+        // Without a limit, the first broker to respond again would make up its turns with the sender's whole window.
+        let limit = self.limit.unwrap_or(if member.owed > 0 { 0 } else { u32::MAX });
         let goes_on = member.owed > -extra.cast_signed()
-            && (1..=self.limit.unwrap_or(u32::MAX).saturating_add(extra)).contains(&member.load.unconfirmed())
+            && (1..=limit.saturating_add(extra)).contains(&member.load.unconfirmed())
             && member.load.health(self.threshold, cx.now.mono) == Health::Responsive
             && !member.load.latency().is_late(self.threshold);
         member.owed -= i32::from(goes_on);

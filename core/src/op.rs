@@ -458,6 +458,9 @@ pub enum Start {
     #[default]
     Oldest,
     /// After the newest message, so the group receives only messages sent from now on.
+    ///
+    /// The client estimates the broker's clock and errs on the early side, so the group can also receive the messages of the
+    /// last few milliseconds, or of the last second on a broker that was not connected yet.
     Now,
 }
 

@@ -94,15 +94,21 @@ async fn stored_messages_survive_a_kill_with_appendfsync_always() {
     // The topic is known to the server before many ask at once.
     within(topic.send("first")).await.unwrap();
     let mut sends = JoinSet::new();
-    for n in 0..MESSAGES {
-        let topic = topic.clone();
-        sends.spawn(async move { topic.send(n.to_string()).await });
-    }
+    let send = |sends: &mut JoinSet<_>, numbers: std::ops::Range<usize>| {
+        for n in numbers {
+            let topic = topic.clone();
+            sends.spawn(async move { topic.send(n.to_string()).await });
+        }
+    };
+    send(&mut sends, 0..MESSAGES - 100);
     let mut resolved = Vec::new();
     while resolved.len() < MESSAGES / 3 {
         resolved.push(within(sends.join_next()).await.unwrap().unwrap().unwrap());
     }
     let mut gone = client.events();
+    // On a busy machine, the server may have answered all earlier sends by now.
+    server.signal("STOP");
+    send(&mut sends, MESSAGES - 100..MESSAGES);
     server.kill();
     // What was answered before it died has resolved when its end is seen.
     within(gone.next()).await.unwrap();

@@ -278,6 +278,7 @@ mutants! {
     SuspectsOverlap, "suspects-overlap", "suspected poison messages of different subscriptions run together";
     LastAttemptShared, "last-attempt-shared", "the last attempt after a crash runs beside other jobs";
     PayloadPagesDropped, "payload-pages-dropped", "a read with separate payloads delivers only its first page";
+    ConnectingUnasked, "connecting-unasked", "a new consumer looks for duplicates only on the brokers that were ready first";
 }
 
 /// A mutant's change to a Lua script: one text substitution.

@@ -133,6 +133,7 @@ conversations! {
     dedupe
     dedupe_released
     dedupe_in_order
+    dedupe_connecting
     dedupe_unavailable
     descriptors_exhausted
     idle_topics

@@ -198,6 +198,7 @@ impl Engine {
         let Some(endpoint) = self.brokers.fleet.address(broker).cloned() else { return };
         let (placement, cx) = self.lend_placement();
         placement.join(broker, &endpoint.to_string(), &cx);
+        self.consumers.on_broker_joined(broker);
         let access = self.access_of(&endpoint);
         let replicas = self.bootstrap.as_ref().map_or(0, |bootstrap| bootstrap.replicas_of(&endpoint));
         let (links, mut cx) = self.lend_links();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use flota_tokio::topic::Trace;
 use flota_tokio::{Letters, Message, Reject};
 
-use crate::support::{Redis, client_of, require_redis, within};
+use crate::support::{Proxy, Redis, client_of, eventually, require_redis, within};
 
 const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
@@ -91,8 +91,37 @@ async fn a_message_that_is_stored_on_two_brokers_is_handled_once_by_all_consumer
     }
     let pending =
         |server: &Redis| server.ask(&["XPENDING", &crate::support::stream("payments", 0), "booking"])[0].clone();
-    crate::support::eventually(|| servers.iter().map(pending).collect::<Vec<_>>(), |all| all.iter().all(|n| n == "0"))
-        .await;
+    eventually(|| servers.iter().map(pending).collect::<Vec<_>>(), |all| all.iter().all(|n| n == "0")).await;
+}
+
+#[tokio::test]
+async fn a_new_consumer_skips_a_duplicate_whose_records_are_on_brokers_that_connect_later() {
+    require_redis!();
+    let servers = Redis::several(3, &[]);
+    let group =
+        |client: &flota_tokio::Client| client.topic("payments").group("booking").dedupe(Duration::from_secs(600));
+    let copy = || Message::new("request 17").unique("17");
+    let first = client_of(&servers).await;
+    within(first.topic("payments").send(copy())).await.unwrap();
+    let mut jobs = within(group(&first).subscribe()).await.unwrap();
+    within(within(jobs.next()).await.unwrap().done()).await.unwrap();
+    within(jobs.close(Duration::ZERO)).await.unwrap();
+    let has_record = |server: &&Redis| !server.ask(&["KEYS", "*:once:*"]).is_empty();
+    let (recording, other): (Vec<&Redis>, Vec<&Redis>) = servers.iter().partition(has_record);
+    assert_eq!(recording.len(), 2);
+    let payments = client_of(std::slice::from_ref(other[0])).await.topic("payments");
+    within(payments.send(copy())).await.unwrap();
+    within(payments.send("last")).await.unwrap();
+
+    let far: Vec<Proxy> = recording.iter().map(|server| Proxy::to(server.address)).collect();
+    far.iter().for_each(|proxy| proxy.delay_replies(Duration::from_millis(200)));
+    let addresses = far.iter().map(|proxy| proxy.address).chain([other[0].address]);
+    let mut config = flota_tokio::Config::brokers(addresses.map(|address| address.to_string())).unwrap();
+    // On a busy machine, the slow brokers must not count as failed.
+    config.timing.connect = Duration::from_secs(30);
+    let second = flota_tokio::connect(config).await.unwrap();
+    let mut jobs = within(group(&second).subscribe()).await.unwrap();
+    assert_eq!(within(jobs.next()).await.unwrap().body(), b"last");
 }
 
 #[tokio::test]

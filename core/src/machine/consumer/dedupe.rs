@@ -16,6 +16,9 @@
 //! record broker, the second takes its place. A message that cannot be looked up is delivered, because handling it
 //! twice is better than never.
 //!
+//! A new process becomes ready on its brokers one by one, and the first may have no record. A subscription's first
+//! lookups therefore wait until each known broker has answered or failed, for at most `Timing::connect`.
+//!
 //! On a full broker, records may exceed `maxmemory` by the larger of 4 MiB and 5% of it, plus one batch. Beyond that,
 //! known ids are still skipped, but new ones are not recorded there.
 
@@ -27,6 +30,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
+use super::agenda::Task;
 use super::streams::partition_of;
 use super::{Consumer, Deliveries, Held};
 use crate::command::{Arg, By, Command, Eval};
@@ -58,6 +62,8 @@ pub(super) struct Dedupe {
     sequence: u64,
     /// Held-back messages whose lookup has not been sent.
     fresh: Vec<Position>,
+    /// From when lookups are sent. `None` until the first message needs one.
+    looks_up_from: Option<Mono>,
     /// Outstanding lookups by number, each with the record broker's reader and the messages.
     lookups: BTreeMap<u32, (u32, Vec<Position>)>,
     last_lookup: u32,
@@ -129,6 +135,18 @@ impl Dedupe {
         self.held_back.insert(position, check);
         self.fresh.extend(message.map(|_| position));
         true
+    }
+
+    /// Until when the fresh lookups wait for brokers that are connecting. Once one was sent, none waits again.
+    fn lookups_wait_until(&mut self, is_connecting: bool, cx: &Cx<'_>) -> Option<Mono> {
+        if self.fresh.is_empty() {
+            return None;
+        }
+        let from = self.looks_up_from.get_or_insert(cx.now.mono + cx.config.timing.connect);
+        if !is_connecting || cx.mutant(Mutant::ConnectingUnasked) {
+            *from = cx.now.mono;
+        }
+        Some(*from).filter(|from| cx.now.mono < *from)
     }
 
     /// Frees the id of a message that is acknowledged without having been handled.
@@ -205,10 +223,16 @@ impl Consumer {
         }
     }
 
-    /// Sends the record updates and then the lookups, batched by broker.
-    pub(super) fn flush_dedupe(&mut self, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
+    /// Sends the record updates and then the lookups, batched by broker. `is_connecting` says that a broker's first
+    /// connection attempt is under way.
+    pub(super) fn flush_dedupe(&mut self, is_connecting: bool, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(dedupe) = &mut self.dedupe else { return };
-        let (fresh, to_record) = (core::mem::take(&mut dedupe.fresh), core::mem::take(&mut dedupe.to_record));
+        let waits_until = dedupe.lookups_wait_until(is_connecting, cx);
+        let fresh = if waits_until.is_some() { Vec::new() } else { core::mem::take(&mut dedupe.fresh) };
+        let to_record = core::mem::take(&mut dedupe.to_record);
+        if let Some(until) = waits_until {
+            self.plan(until, Task::Flush, cx);
+        }
         let mut records: BTreeMap<(u32, Duration), Vec<StoredCopy>> = BTreeMap::new();
         for (copy, keep, done) in to_record {
             let origin_id = if done { "".into() } else { copy.origin_id.clone() };

@@ -83,6 +83,8 @@ use crate::topic::retention::VersionedRetention;
 #[derive(Debug)]
 pub(crate) struct Consumers {
     subs: Subscriptions<Consumer, Held>,
+    /// The brokers whose first connection attempt has neither succeeded nor failed yet.
+    untried: BTreeSet<BrokerId>,
     jitter: Rng,
     /// `service.incarnation`: the prefix of consumer names, which is unique to this process.
     name: Arc<str>,
@@ -215,7 +217,8 @@ impl Consumers {
     const PART: u8 = 0;
 
     pub(crate) fn new(seed: Seed, name: Arc<str>) -> Self {
-        Self { subs: Subscriptions::part(Self::PART), jitter: Rng::new(seed, Purpose::Jitter), name, subscriptions: 0 }
+        let (subs, jitter) = (Subscriptions::part(Self::PART), Rng::new(seed, Purpose::Jitter));
+        Self { subs, untried: BTreeSet::new(), jitter, name, subscriptions: 0 }
     }
 
     pub(crate) fn subscribe(&mut self, spec: Sub, cx: &mut Cx<'_>) -> Result<SubId, Rejected<Sub>> {
@@ -361,7 +364,12 @@ impl Consumers {
 
     // ---- broker events ----
 
+    pub(crate) fn on_broker_joined(&mut self, broker: BrokerId) {
+        self.untried.insert(broker);
+    }
+
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, contact: Contact, cx: &mut Cx<'_>) {
+        self.untried.remove(&broker);
         let (consumers, deliveries) = self.subs.split_all_mut();
         for consumer in consumers {
             consumer.on_broker_ready(broker, &contact, deliveries, cx);
@@ -371,6 +379,7 @@ impl Consumers {
     }
 
     pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, now: Mono) {
+        self.untried.remove(&broker);
         self.subs.remove_contact(broker);
         for (_, consumer) in self.subs.iter_mut() {
             if let Some(reader) = consumer.readers.on_mut(broker) {
@@ -402,6 +411,7 @@ impl Consumers {
     }
 
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        self.untried.remove(&broker);
         self.subs.remove_contact(broker);
         for (_, consumer) in self.subs.iter_mut() {
             consumer.detach(broker, cx);
@@ -513,7 +523,7 @@ impl Consumers {
                     consumer.merge_moved_readers(deliveries, cx.now.mono);
                 }
                 consumer.drive_leases(deliveries, cx);
-                consumer.flush_dedupe(deliveries, cx);
+                consumer.flush_dedupe(!self.untried.is_empty(), deliveries, cx);
                 consumer.flush(deliveries, cx);
                 if consumer.holder.is_this() {
                     self.update_holder(sub, cx);

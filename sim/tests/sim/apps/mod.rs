@@ -7,6 +7,7 @@ mod bootstrap;
 mod bugs;
 mod controls;
 mod debounce;
+mod dedupe;
 mod determinism;
 mod faults;
 mod grace;

@@ -8,6 +8,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use flota_core::op::Settled;
+use flota_core::script::Script;
 
 use super::hands::{Spot, group_number};
 use super::{Oracle, Scene, Verdict};
@@ -79,7 +80,8 @@ impl Copies {
     /// Checks an acknowledgement that no handler asked for.
     fn acked(&self, spot: &Spot, group: u8, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let hands = &scene.ledger.hands;
-        let is_retry = matches!(hands.running(spot.broker), Some(Word::Script(_)));
+        // An exclusive group acknowledges with a script. Any other script moves the entry elsewhere.
+        let is_retry = matches!(hands.running(spot.broker), Some(Word::Script(script)) if script != Script::Ack);
         if is_retry || hands.at(spot).any(|hand| hand.group == group && hand.says(Given::Done)) {
             return;
         }

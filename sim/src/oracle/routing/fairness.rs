@@ -62,7 +62,13 @@ impl Fairness {
     }
 
     pub(super) fn on_written(&mut self, broker: u32, accepted_at: u64) {
-        self.brokers.entry(broker).or_default().unconfirmed.push_back(accepted_at);
+        let share = self.brokers.entry(broker).or_default();
+        share.unconfirmed.push_back(accepted_at);
+        // The broker may make up its turns before it confirms the sends that waited for the registration.
+        if share.registrations.is_empty() && share.unconfirmed.len() + share.ended_while_asked > self.limit {
+            share.owed += std::mem::take(&mut share.passed_while_asked);
+            share.ended_while_asked = 0;
+        }
     }
 
     /// Records the reply to a send, or the loss of its connection.

@@ -85,7 +85,8 @@ fn an_empty_broker_leaves_when_its_announcer_stops() {
 fn a_server_that_restarts_without_its_data_replaces_its_empty_predecessor() {
     require_redis!();
     let mut fleet = Fleet::start([&[], &[]]);
-    fleet.until_stored("member", "");
+    // Other announcers do not read the first server's copy until it names that server, and then only at their next write.
+    eventually(|| fleet.stored(), |entries| entries.len() == 2);
     fleet.servers[1].kill();
     fleet.servers[1].start_again();
     fleet.until_stored("left", "");

@@ -11,12 +11,21 @@ const HANDLER: &str = r#"case $(cat):$FLOTA_ATTEMPT in
     *) echo succeeded >>attempts ;;
 esac"#;
 
+/// Makes the slow log record every command, also those of scripts.
+const LOG_COMMANDS: [&str; 4] = ["--slowlog-log-slower-than", "0", "--slowlog-max-len", "1000000"];
+
+/// The number of entries that consumers have released on this server.
+fn releases(redis: &Redis) -> usize {
+    let words = redis.ask(&["SLOWLOG", "GET", LOG_COMMANDS[3]]);
+    words.windows(4).filter(|command| command[0] == "XCLAIM" && command[3] == "@free").count()
+}
+
 #[test]
 fn counters_in_prometheus_equal_the_handler_log_and_the_brokers() {
     require_redis!(has_prometheus());
     let targets = [(); 3].map(|()| format!("127.0.0.1:{}", free_tcp_port()));
     let prometheus = Prometheus::scraping(&targets);
-    let (servers, folder) = ([Redis::start(), Redis::start()], Folder::new());
+    let (servers, folder) = ([(); 2].map(|()| Redis::with(&LOG_COMMANDS)), Folder::new());
     let brokers = servers.each_ref().map(Redis::address).join(",");
     let command = |args: &[&str], target: &str| {
         let mut command = flota(args);
@@ -39,6 +48,8 @@ fn counters_in_prometheus_equal_the_handler_log_and_the_brokers() {
         || servers.iter().map(|redis| redis.text(&["XLEN", "stream:topic:orders:dlq"]).parse::<usize>().unwrap()).sum();
     let (succeeded, failed, dead) =
         eventually(|| (logged("succeeded"), logged("failed"), dead_letters()), |counts| *counts == (67, 13, 3));
+    // A consumer that happens to get the failures in a row counts as broken, and releases its retries to the other.
+    let released = servers.iter().map(releases).sum();
 
     let billing = r#"{topic="orders",group="billing"}"#;
     for (series, expected) in [
@@ -50,7 +61,7 @@ fn counters_in_prometheus_equal_the_handler_log_and_the_brokers() {
         (format!("flota_messages_acknowledged_total{billing}"), succeeded),
         (format!("flota_messages_retried_total{billing}"), failed - dead),
         (format!("flota_messages_dead_lettered_total{billing}"), dead),
-        (format!("flota_messages_claimed_total{billing}"), 0),
+        (format!("flota_messages_claimed_total{billing}"), released),
         (format!("flota_messages_in_flight{billing}"), 0),
         ("flota_client_broker_ready".into(), targets.len() * servers.len()),
     ] {

@@ -69,7 +69,7 @@ struct Report {
     messages_per_second: f64,
     /// The server program's name, or `embedded`.
     server: String,
-    /// The number of messages that the killed worker had in flight.
+    /// The number of unhandled messages that the killed worker had in flight.
     held: usize,
     /// The time from starting the restarted broker's announcer to the next message stored on it.
     returned_ms: Option<u64>,

@@ -11,6 +11,7 @@ use flota_core::id::BrokerId;
 use flota_tokio::config::Endpoint;
 use flota_tokio::op::Stored;
 use flota_tokio::output::{BrokerChange, BrokerEvent, Warning};
+use flota_tokio::topic::MessageId;
 use flota_tokio::{BrokerInfo, Client, FleetEvent, FleetEvents};
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, timeout_at};
@@ -208,6 +209,12 @@ impl State {
         self.trouble.get_or_insert(why);
     }
 
+    /// Keeps the messages that no worker has logged. A logged one can still be pending while its acknowledgement travels.
+    pub(crate) fn retain_unhandled(&mut self, ids: &mut Vec<MessageId>, now: Instant) {
+        self.read_logs(now);
+        ids.retain(|id| !self.ledger.is_handled(id));
+    }
+
     fn read_logs(&mut self, now: Instant) {
         for worker in &mut self.workers {
             match worker.tail.ids() {
@@ -318,4 +325,33 @@ fn ticks(every: Duration) -> tokio::time::Interval {
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test")]
+mod tests {
+    use flota_test_support::Folder;
+
+    use super::*;
+
+    #[test]
+    fn a_pending_message_that_its_worker_has_logged_needs_no_takeover() {
+        let folder = Folder::new();
+        let [finished, unfinished] = [1, 2].map(|n| MessageId([n; 16]));
+        let logs = [1, 2].map(|worker| folder.path().join(format!("worker-{worker}.log")));
+        let board = Board::new(Ledger::new(&folder.path().join("sent.log")).unwrap(), 2);
+        let mut state = board.lock();
+        state.add_worker(1, 0, &logs[0]).unwrap();
+        state.add_worker(2, 0, &logs[1]).unwrap();
+        let (kill, mut held) = (Instant::now(), vec![finished, unfinished]);
+
+        std::fs::write(&logs[0], format!("{finished}\n")).unwrap();
+        state.retain_unhandled(&mut held, kill);
+        assert_eq!(state.ledger.taken_over(&held, 1, kill), None);
+
+        std::fs::write(&logs[1], format!("{unfinished}\n")).unwrap();
+        let later = kill + Duration::from_secs(2);
+        state.read_logs(later);
+        assert_eq!(state.ledger.taken_over(&held, 1, kill), Some(later));
+    }
 }

@@ -38,7 +38,7 @@ pub(crate) struct Facts {
     pub(crate) brokers_restarted: usize,
     pub(crate) brokers_added: usize,
     pub(crate) workers_killed: usize,
-    /// The number of messages that the killed worker had in flight.
+    /// The number of unhandled messages that the killed worker had in flight.
     pub(crate) held: usize,
     /// The time from starting the added broker's announcer to the first message stored on it.
     pub(crate) joined: Option<Duration>,
@@ -204,7 +204,7 @@ impl<'a> Stage<'a> {
     async fn kill_worker(&mut self, facts: &mut Facts) -> Result<Option<Killed>, Failure> {
         let deadline = Instant::now() + PATIENCE;
         let mut next = 0;
-        let (at, entries) = loop {
+        let (at, mut held) = loop {
             if Instant::now() > deadline {
                 return Ok(None);
             }
@@ -216,7 +216,9 @@ impl<'a> Stage<'a> {
         let Some(worker) = self.workers.get_mut(next) else { return Ok(None) };
         let number = worker.number;
         worker.process.kill()?;
-        let held = queries::messages(&self.client, &entries).await;
+        // Signals are asynchronous, so the worker's log is complete only after it has exited.
+        worker.process.end_by(Instant::now() + PATIENCE).await;
+        self.board.update(|state| state.retain_unhandled(&mut held, Instant::now()));
         facts.workers_killed += 1;
         facts.held = held.len();
         self.board.update(|state| {
@@ -230,8 +232,8 @@ impl<'a> Stage<'a> {
         Ok(Some(Killed { worker: number, at, held }))
     }
 
-    /// Suspends the worker if it has at least [`HELD`] messages in flight, and returns the time and their entries.
-    async fn suspend_if_busy(&mut self, index: usize) -> Result<Option<(Instant, Vec<queries::Entry>)>, Failure> {
+    /// Suspends the worker if it has at least [`HELD`] unhandled messages in flight, and returns the time and their ids.
+    async fn suspend_if_busy(&mut self, index: usize) -> Result<Option<(Instant, Vec<MessageId>)>, Failure> {
         let Some(worker) = self.workers.get_mut(index) else { return Ok(None) };
         let name = name(worker.number);
         if queries::held(&self.client, &name).await.len() < HELD {
@@ -241,8 +243,10 @@ impl<'a> Stage<'a> {
         let at = Instant::now();
         sleep(SETTLE).await;
         let entries = queries::held(&self.client, &name).await;
-        if entries.len() >= HELD {
-            return Ok(Some((at, entries)));
+        let mut held = queries::messages(&self.client, &entries).await;
+        self.board.update(|state| state.retain_unhandled(&mut held, Instant::now()));
+        if held.len() >= HELD {
+            return Ok(Some((at, held)));
         }
         worker.process.resume()?;
         Ok(None)

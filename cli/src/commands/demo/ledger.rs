@@ -96,6 +96,11 @@ impl Ledger {
         self.last_handled
     }
 
+    /// Whether a worker has handled the message.
+    pub(crate) fn is_handled(&self, id: &MessageId) -> bool {
+        self.handled.contains_key(id)
+    }
+
     /// The time by which workers other than `worker` had handled all of `ids`, counting only work after `since`. `None`
     /// while any of them is outstanding.
     pub(crate) fn taken_over(&self, ids: &[MessageId], worker: usize, since: Instant) -> Option<Instant> {

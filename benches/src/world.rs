@@ -13,7 +13,7 @@ use flota_core::op::{Op, Policy, Send, Sub, Verdict};
 use flota_core::output::{Event, Output};
 use flota_core::reply::{Reply, ReplyBuilder};
 use flota_core::rng::Seed;
-use flota_core::script::Script;
+use flota_core::script::{Lua, Script};
 use flota_core::time::{Mono, Now, Wall};
 use flota_core::topic::{Message, TopicSpec};
 
@@ -360,7 +360,7 @@ fn usual_answer(conn: ConnId, server: &Endpoint, command: &Command) -> Reply {
         Command::Eval(eval, _) if eval.script == Script::Claim => build.array(4).bulk(b"").array(0).array(0).array(0),
         Command::Eval(eval, _) if eval.script == Script::Reap => build.int(0),
         // The streams are empty.
-        Command::Raw(words) if words.get(1).is_some_and(|text| text.starts_with(b"-- positions")) => {
+        Command::Raw(words) if Lua::run_by(words) == Some(Lua::Positions) => {
             let streams = words.len() as u32 - 4;
             (0..streams).fold(build.array(streams), |build, _| build.array(2).bulk(b"0-0").int(0))
         }

@@ -16,7 +16,7 @@ use self::list::OnList;
 use crate::config::Credentials;
 use crate::key::{self, Key};
 use crate::reply::StreamId;
-use crate::script::Script;
+use crate::script::{Lua, Script};
 
 /// A visitor that receives the arguments of a command in order. Implement it to encode commands.
 pub trait ArgSink {
@@ -216,6 +216,15 @@ impl From<&'static str> for Arg {
     }
 }
 
+impl Lua {
+    /// The command that runs the script.
+    pub(crate) fn call(self, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> Command {
+        let head = ["EVAL".into(), self.text().into(), alloc::format!("{}", keys.len()).into()];
+        let keys = keys.iter().map(|key| Bytes::copy_from_slice(key.as_str().as_bytes()));
+        Command::Raw(head.into_iter().chain(keys).chain(args).collect())
+    }
+}
+
 impl Command {
     /// Checks whether a broker is marked as draining. The reply is 1 or 0.
     pub(crate) fn is_draining() -> Self {
@@ -227,16 +236,18 @@ impl Command {
         Self::Raw(words.into_iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
     }
 
-    /// `EVAL` of a script that is not a [`Script`]. The text is sent each time, so it must be short or rare.
-    pub(crate) fn script(text: &'static str, keys: &[Key], args: &[&str]) -> Self {
-        Self::binary_script(text, keys, args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())))
+    /// Like [`Lua::call`], for arguments that are text.
+    pub(crate) fn script(script: Lua, keys: &[Key], args: &[&str]) -> Self {
+        script.call(keys, args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())))
     }
 
-    /// Like [`script`](Self::script), for arguments that need not be text.
-    pub(crate) fn binary_script(text: &'static str, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> Self {
-        let head = ["EVAL".into(), text.into(), alloc::format!("{}", keys.len()).into()];
-        let keys = keys.iter().map(|key| Bytes::copy_from_slice(key.as_str().as_bytes()));
-        Self::Raw(head.into_iter().chain(keys).chain(args).collect())
+    /// The script that the command runs, if it is one of Flota's, and how it is sent.
+    pub(crate) fn lua(&self) -> Option<(Lua, By)> {
+        match self {
+            Self::Eval(eval, by) => Some((eval.script.into(), *by)),
+            Self::Raw(words) => Some((Lua::run_by(words)?, if words[0] == "EVAL" { By::Text } else { By::Sha1 })),
+            _ => None,
+        }
     }
 
     /// Passes the command name and its arguments to `sink`.
@@ -466,7 +477,14 @@ impl fmt::Debug for Command {
             }
             other => {
                 let mut line = Line { f, first: true, result: Ok(()) };
-                other.args(&mut line);
+                match (other, other.lua()) {
+                    (Self::Raw(words), Some((script, _))) => {
+                        line.bytes(&words[0]);
+                        line.word(script.name());
+                        words[2..].iter().for_each(|word| line.bytes(word));
+                    }
+                    _ => other.args(&mut line),
+                }
                 line.result
             }
         }

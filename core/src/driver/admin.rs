@@ -204,11 +204,6 @@ impl Broker {
     }
 }
 
-/// `EVAL` of a script that only admin calls use. They are short and not on a hot path, so the text is sent each time.
-fn lua(text: &'static str, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> Command {
-    Command::binary_script(text, keys, args)
-}
-
 /// A command on one key, with binary arguments.
 fn on(command: &str, key: &Key, args: impl IntoIterator<Item = Bytes>) -> Command {
     Command::Raw([command, key.as_str()].map(word).into_iter().chain(args).collect())

@@ -12,8 +12,8 @@ use crate::command::Command;
 use crate::config::Endpoint;
 use crate::name::fnv1a;
 use crate::reply::Reply;
+use crate::script::Lua;
 
-const SCRIPT: &str = include_str!("../scripts/listings.lua");
 /// The field that says that this server has a listing. A client may know the server by another address than the listed one.
 const LISTED: &str = "listed";
 /// The value of that field from the server's announcer or an operator.
@@ -85,7 +85,7 @@ impl RosterCopy {
     /// Like [`read`](Self::read), for a connection that would add its namespace to the key.
     #[cfg(feature = "std")]
     pub(crate) fn read_by_script(key: &str) -> Command {
-        Command::script(SCRIPT, &[], &[key])
+        Command::script(Lua::Listings, &[], &[key])
     }
 
     /// Reads only the [digest](Self::digest).
@@ -245,5 +245,5 @@ impl RosterCopy {
 
 /// Each change is a field, its expected value and its new value.
 fn change(key: &str, changes: Vec<[Bytes; 3]>) -> Command {
-    Command::binary_script(SCRIPT, &[], [String::from(key).into()].into_iter().chain(changes.into_iter().flatten()))
+    Lua::Listings.call(&[], [String::from(key).into()].into_iter().chain(changes.into_iter().flatten()))
 }

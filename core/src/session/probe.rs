@@ -4,9 +4,7 @@ use alloc::string::String;
 use core::fmt::Display;
 
 use crate::command::Command;
-
-/// `PERSIST` counts as a write, after which a script may allocate on a server whose memory is full.
-const WRITE: &str = "redis.call('PERSIST', KEYS[1]) return redis.call('SET', KEYS[1], '', 'PX', 30000)";
+use crate::script::Lua;
 
 /// A short-lived key.
 pub(crate) struct Probe(String);
@@ -23,7 +21,7 @@ impl Probe {
     }
 
     pub(crate) fn write(&self) -> Command {
-        Command::script(WRITE, &[self.0.as_str().into()], &[])
+        Command::script(Lua::WriteProbe, &[self.0.as_str().into()], &[])
     }
 
     /// The reply is 1 on the server that ran [`write`](Self::write) and 0 on any other.

@@ -6,15 +6,12 @@
 
 use std::time::Duration;
 
+use flota_core::script::Lua;
 use flota_tokio::{Client, Command, RosterEntry};
 
 use super::roster::Entries;
 
 const KEY: &str = "streaming:mq:counted";
-/// Returns the serial, and raises it if asked to or if it is missing. After `PERSIST`, a full server accepts the write.
-const SCRIPT: &str = "local serial = tonumber(redis.call('GET', KEYS[1])) or 0 \
-    if serial == 0 or ARGV[1] == 'raise' then redis.call('PERSIST', KEYS[1]) redis.call('SET', KEYS[1], serial + 1) end \
-    return serial";
 
 #[derive(Debug, Default)]
 pub(super) struct Continuity {
@@ -40,14 +37,14 @@ impl Continuity {
     /// Compares a count that has just ended with the previous one. Without permission for the script, nothing is revealed.
     pub(super) async fn check(&mut self, server: &Client, messages: u64, entries: &Entries) -> Loss {
         let action = if messages == self.messages { "read" } else { "raise" };
-        let command = Command::Raw(["EVAL", SCRIPT, "1", KEY, action].map(Into::into).into());
+        let command = Command::Raw(["EVAL", Lua::Continuity.text(), "1", KEY, action].map(Into::into).into());
         let Some(broker) = server.fleet().first().map(|broker| broker.id) else { return Loss::default() };
         let serial =
             server.command(broker, command).await.ok().and_then(|reply| reply.view().as_int()?.try_into().ok());
         serial.map(|serial| self.on_count(serial, messages, entries)).unwrap_or_default()
     }
 
-    /// `serial` is the reply to [`SCRIPT`].
+    /// `serial` is the reply to `continuity.lua`.
     fn on_count(&mut self, serial: u64, messages: u64, entries: &Entries) -> Loss {
         let (mut loss, previous) = (Loss::default(), std::mem::replace(&mut self.entries, entries.clone()));
         let current =

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::letters::{Search, entry_id};
 use super::scope::is_outage;
-use super::{Access, Admin, Broker, Letters, PAGE, SCRIPT_VALUES, lua, parse, words};
+use super::{Access, Admin, Broker, Letters, PAGE, SCRIPT_VALUES, parse, words};
 use crate::command::{Arg, By, Command, Eval};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
@@ -16,15 +16,8 @@ use crate::key::{self, Key};
 use crate::name::is_name;
 use crate::op::{OpError, Refused};
 use crate::reply::{Entries, ErrorReply, StreamId, Writer};
-use crate::script::Script;
+use crate::script::{Lua, Script};
 use crate::topic::{run, stored};
-
-/// `XDEL` that also deletes the separate payloads of the Java layout.
-pub(super) const DELETE_ENTRIES: &str = concat!(
-    include_str!("../../scripts/lib/payload.lua"),
-    include_str!("../../scripts/lib/payload_trim.lua"),
-    "return xdel(KEYS[1], ARGV)"
-);
 
 /// A message that a consumer group rejected or failed to process, stored in the topic's dead-letter stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -281,7 +274,7 @@ impl Sweep {
             (Action::Drop, _) => {
                 let entries: Vec<StreamId> = self.found.iter().take(most).map(|letter| letter.entry).collect();
                 let dropped = if self.found.iter().take(most).any(|letter| letter.group.is_empty()) {
-                    let script = lua(DELETE_ENTRIES, &[key::dead_letters(topic)], entries.iter().map(super::word));
+                    let script = Lua::DeleteEntries.call(&[key::dead_letters(topic)], entries.iter().map(super::word));
                     broker.read(script, parse::number).await?
                 } else {
                     broker.delete(topic, &entries).await?

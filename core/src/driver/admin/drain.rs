@@ -46,7 +46,7 @@ use self::settings::Settings;
 use self::targets::{History, Targets};
 use self::walk::Walks;
 use super::scope::is_outage;
-use super::{Access, Admin, Broker, GroupReport, PartitionReport, lua, parse, word, words};
+use super::{Access, Admin, Broker, GroupReport, PartitionReport, parse, word, words};
 use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::Error;
@@ -54,6 +54,7 @@ use crate::key;
 use crate::list::PREFIX;
 use crate::mutant::Mutant;
 use crate::reply::Reply;
+use crate::script::Lua;
 use crate::sync::Mutex;
 
 /// The time after which every producer has seen the mark and its earlier sends have arrived. Producers renew a
@@ -241,7 +242,7 @@ impl Admin {
         let drain = Drain::new(self, broker);
         let source = drain.source().await?;
         Targets::find(&drain, &source).await?;
-        let mark = lua(include_str!("scripts/mark.lua"), &[key::DRAINING.into()], []);
+        let mark = Lua::Mark.call(&[key::DRAINING.into()], []);
         // Another operator may have started draining the last other broker at the same moment.
         if source.read(mark, parse::number).await? == 1
             && let Err(error) = Targets::find(&drain, &source).await
@@ -392,7 +393,7 @@ impl Drain {
         let now_ms = broker.now_ms().await?;
         if since > now_ms {
             // The broker's clock was set back, and the mark would otherwise count as new until the clock has caught up.
-            let mark = lua(include_str!("scripts/mark_again.lua"), &[key::DRAINING.into()], [word(now_ms)]);
+            let mark = Lua::MarkAgain.call(&[key::DRAINING.into()], [word(now_ms)]);
             broker.read(mark, parse::any).await?;
         }
         let known_for = Duration::from_millis(now_ms.saturating_sub(since));

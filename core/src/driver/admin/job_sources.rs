@@ -8,19 +8,15 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::scope::refusal;
-use super::{Broker, JobState, ListedJob, PAGE_BYTES, lua, parse, word, words};
+use super::{Broker, JobState, ListedJob, PAGE_BYTES, parse, word, words};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::name::is_name;
 use crate::reply::{EntriesBuilder, ErrorClass, Reply, StreamId, View, Writer};
+use crate::script::Lua;
 use crate::topic::stored;
 
-const SCRIPT: &str = concat!(
-    include_str!("../../scripts/lib/padded.lua"),
-    include_str!("../../scripts/lib/payload.lua"),
-    include_str!("scripts/jobs_page.lua")
-);
 /// The most bytes of a body or a key.
 const VALUE_BYTES: usize = 4 << 10;
 
@@ -141,7 +137,8 @@ impl Source {
         let is_copy = if self.writer == Writer::Flota { "1" } else { "0" };
         let place = [kind, self.group.as_deref().unwrap_or_default(), is_copy, &self.cursor].map(word);
         let args = place.into_iter().chain([count, PAGE_BYTES, VALUE_BYTES].map(word)).chain(ids.iter().map(word));
-        let read = broker.read(lua(SCRIPT, &self.keys, args), |reply| self.parse_page(reply, &broker.info.address));
+        let read =
+            broker.read(Lua::JobsPage.call(&self.keys, args), |reply| self.parse_page(reply, &broker.info.address));
         let (cursor, page) = match read.await {
             // The group was deleted meanwhile.
             Err(error) if refusal(&error) == Some(ErrorClass::NoGroup) => Default::default(),

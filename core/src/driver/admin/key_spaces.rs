@@ -11,13 +11,14 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::scope::{is_outage, refusal};
-use super::{Admin, Broker, lua, parse, word, words};
+use super::{Admin, Broker, parse, word, words};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key;
 use crate::namespace::Namespace;
 use crate::options::Options;
 use crate::reply::{Info, Reply};
+use crate::script::Lua;
 
 /// A database and namespace on one broker. Returned by [`Admin::key_spaces`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,8 +102,7 @@ impl Broker {
         let (mut spaces, mut cursor) = (BTreeSet::new(), String::from("0"));
         loop {
             let args = [outer.database_arg(), word(&cursor), word(&pattern)];
-            let (next, stores) =
-                self.read(lua(include_str!("scripts/scan_database.lua"), &[], args), parse::scan).await?;
+            let (next, stores) = self.read(Lua::ScanDatabase.call(&[], args), parse::scan).await?;
             let namespaces = stores.iter().filter_map(|store| namespace_of(store));
             spaces.extend(namespaces.map(|namespace| KeySpace { database, namespace }));
             if next == "0" {

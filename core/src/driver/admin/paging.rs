@@ -5,12 +5,12 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::scope::refusal;
-use super::{Broker, PAGE_BYTES, lua, parse, word, words};
+use super::{Broker, PAGE_BYTES, parse, word, words};
 use crate::driver::client::Error;
 use crate::key::Key;
 use crate::reply::{Entries, EntriesBuilder, ErrorClass, Reply, StreamId, View};
+use crate::script::Lua;
 
-const PAGE_SCRIPT: &str = concat!(include_str!("../../scripts/lib/payload.lua"), include_str!("scripts/page.lua"));
 /// The most entries counted on each side of a group's position.
 const COUNTED: u32 = 2_000;
 /// Entries per read for an ACL user that may not run scripts. Bodies of the default maximum size still fit one reply.
@@ -73,7 +73,7 @@ impl Broker {
         let mut args = alloc::vec![word(count), word(PAGE_BYTES), word(until)];
         args.extend(streams.iter().map(|(_, after)| word(exclusive(*after))));
         let keys: Vec<Key> = streams.iter().map(|(key, _)| key.clone()).collect();
-        match self.read(lua(PAGE_SCRIPT, &keys, args), parse_ranges).await {
+        match self.read(Lua::Page.call(&keys, args), parse_ranges).await {
             Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {}
             other => return other,
         }
@@ -93,7 +93,7 @@ impl Broker {
             return Ok(Lag::default());
         }
         let args = [word(group.last), word(COUNTED), word(PAGE_BYTES)];
-        let count = lua(include_str!("scripts/lag.lua"), core::slice::from_ref(stream), args);
+        let count = Lua::Lag.call(core::slice::from_ref(stream), args);
         let (least, most, first) = match self.read(count, parse_bounds).await {
             Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {
                 let Range { entries, more } = self.range(stream, group.last, StreamId::MAX, UNSCRIPTED).await?;

@@ -8,7 +8,7 @@ use super::letters::predecessor;
 use super::parse::{self, Group};
 use super::scope::refusal;
 use super::times::Cut;
-use super::{Access, Admin, Broker, PAGE, PAGE_BYTES, check, lua, word, words};
+use super::{Access, Admin, Broker, PAGE, PAGE_BYTES, check, word, words};
 use crate::command::Command;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
@@ -16,12 +16,11 @@ use crate::name::is_name;
 use crate::op::Retention;
 use crate::position::Position;
 use crate::reply::{ErrorClass, Reply, StreamId, Writer};
+use crate::script::Lua;
 use crate::topic::BadName;
 use crate::topic::retention::YOUNG_MS;
 use crate::topic::stored::stored_ms;
 
-const RETRY_ORIGINS: &str =
-    concat!(include_str!("../../scripts/lib/clock.lua"), include_str!("scripts/retry_origins.lua"));
 /// The most entries that one command counts.
 const COUNTED: u64 = 2_000;
 /// The most commands for one count. It covers a million small entries.
@@ -217,7 +216,7 @@ struct Step {
 impl Broker {
     async fn count_step(&self, stream: &Key, after: StreamId, until: StreamId, most: u64) -> Result<Step, Error> {
         let args = [word(format!("({after}")), word(until), word(most), word(PAGE_BYTES)];
-        match self.read(lua(include_str!("scripts/count.lua"), core::slice::from_ref(stream), args), parse_step).await {
+        match self.read(Lua::CountEntries.call(core::slice::from_ref(stream), args), parse_step).await {
             Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {
                 let range = self.range(stream, after, until, usize::try_from(most).unwrap_or(PAGE)).await?;
                 Ok(Step { entries: range.entries.len() as u64, more: range.more, last: range.last() })
@@ -240,7 +239,7 @@ impl Broker {
         let stream = key::retry_stream(topic, partition, group);
         let (keys, mut seen, mut count) = ([bucket.items, bucket.bodies, stream.clone()], 0, 0);
         while seen < waiting {
-            let script = lua(RETRY_ORIGINS, &keys, [word(seen), word(PAGE), word(PAGE_BYTES), word(until_ms)]);
+            let script = Lua::RetryOrigins.call(&keys, [word(seen), word(PAGE), word(PAGE_BYTES), word(until_ms)]);
             let flags = |reply: &Reply| reply.view().items()?.map(parse::unsigned).collect::<Option<Vec<u64>>>();
             let skipped = self.read(script, flags).await?;
             seen = if skipped.is_empty() { waiting } else { seen + skipped.len() as u64 };

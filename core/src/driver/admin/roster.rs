@@ -15,12 +15,13 @@ use core::time::Duration;
 pub(super) use self::entry::Roster;
 pub use self::entry::{RosterEntry, RosterState};
 use super::scope::join_all;
-use super::{Admin, Broker, KeySpace, lua, word, words};
+use super::{Admin, Broker, KeySpace, word, words};
 use crate::config::Endpoint;
 use crate::driver::client::{BrokerInfo, Error};
 use crate::key::ROSTER;
 use crate::output::UnreadyReason;
 use crate::roster::{Listing, MAX_MEMBERS, State};
+use crate::script::Lua;
 use crate::sync::Arc;
 
 /// How late an announcement may be.
@@ -238,7 +239,7 @@ impl Admin {
         let brokers = self.ready_in(&self.client.fleet());
         let run = async |broker: &Broker, changes: Vec<[String; 2]>| {
             let args = [word(key)].into_iter().chain(changes.into_iter().flatten().map(Into::into));
-            broker.read(lua(include_str!("scripts/roster.lua"), &[], args), Roster::parse).await
+            broker.read(Lua::Roster.call(&[], args), Roster::parse).await
         };
         let copies = join_all(brokers.iter().map(|broker| run(broker, Vec::new())).collect()).await;
         // A copy that does not name its server may be inherited, until that server's announcer has written to it.

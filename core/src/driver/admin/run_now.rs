@@ -4,15 +4,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::drain::container::MARGIN_MS;
-use super::{Access, Admin, Broker, JobState, ListedJob, check, lua, parse, word};
+use super::{Access, Admin, Broker, JobState, ListedJob, check, parse, word};
 use crate::driver::client::Error;
 use crate::key;
+use crate::script::Lua;
 
-const SCRIPT: &str = concat!(
-    include_str!("../../scripts/lib/fold.lua"),
-    include_str!("../../scripts/lib/clock.lua"),
-    include_str!("scripts/run_now.lua")
-);
 /// The retries that one command examines in a search.
 const SEARCHED: usize = 500;
 
@@ -88,6 +84,6 @@ impl Broker {
         };
         let keys = [bucket.items, bucket.bodies, bucket.index, stream, key::DRAINING.into()];
         let args = [word(partition), word(item), word(u8::from(group.is_some())), word(MARGIN_MS)];
-        self.read(lua(SCRIPT, &keys, args), |reply| parse::number(reply).filter(|done| *done <= 1)).await
+        self.read(Lua::RunNow.call(&keys, args), |reply| parse::number(reply).filter(|done| *done <= 1)).await
     }
 }

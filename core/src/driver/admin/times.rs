@@ -2,15 +2,14 @@
 
 use super::letters::predecessor;
 use super::scope::refusal;
-use super::{Broker, lua, parse, word};
+use super::{Broker, parse, word};
 use crate::command::Command;
 use crate::driver::client::Error;
 use crate::key::Key;
 use crate::reply::{ErrorClass, Reply, StreamId, Writer};
+use crate::script::Lua;
 use crate::topic::stored;
 
-const LAST_BEFORE: &str = concat!(include_str!("../../scripts/lib/clock.lua"), include_str!("scripts/last_before.lua"));
-const OLDEST: &str = concat!(include_str!("../../scripts/lib/clock.lua"), include_str!("scripts/oldest.lua"));
 /// The most entries and bytes that an age examines. A drain appends old messages behind younger ones.
 const EXAMINED: usize = 100;
 const EXAMINED_BYTES: usize = 64 << 10;
@@ -37,7 +36,7 @@ impl Broker {
             Cut::Age => "age",
             Cut::Filter => "filter",
         };
-        let script = lua(LAST_BEFORE, core::slice::from_ref(stream), [word(ms), word(purpose)]);
+        let script = Lua::LastBefore.call(core::slice::from_ref(stream), [word(ms), word(purpose)]);
         let found = match self.read(script, |reply| Some(parse::id(reply.view()))).await {
             Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => None,
             other => other?,
@@ -55,7 +54,7 @@ impl Broker {
     ) -> Result<Option<u64>, Error> {
         let args = [word(first), word(last), word(EXAMINED), word(EXAMINED_BYTES)];
         let age = |reply: &Reply| Some(parse::number(reply));
-        match self.read(lua(OLDEST, core::slice::from_ref(stream), args), age).await {
+        match self.read(Lua::Oldest.call(core::slice::from_ref(stream), args), age).await {
             Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {}
             other => return other,
         }

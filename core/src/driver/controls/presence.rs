@@ -9,9 +9,10 @@ use core::time::Duration;
 
 use super::Source;
 use super::io::{Io, Tag};
-use super::script::{EXPIRING, ScriptCall, word};
+use super::script::{ScriptCall, word};
 use crate::id::BrokerId;
 use crate::key::{self, Key};
+use crate::script::Lua;
 use crate::time::Mono;
 
 const LIFETIME: Duration = Duration::from_secs(30);
@@ -118,7 +119,7 @@ impl Presence {
             for broker in &self.brokers {
                 *due = io.now.mono + TRACKING[0];
                 let args = [word("on"), word(TRACKING[1].as_millis())];
-                io.send(*broker, EXPIRING.call(core::slice::from_ref(key), args), Tag::None);
+                io.send(*broker, Lua::Expiring.cached_call(core::slice::from_ref(key), args), Tag::None);
             }
         }
     }
@@ -128,7 +129,7 @@ impl Presence {
         if self.throttling.update(is_reached, io.now.mono) {
             let args = [word(format!("{} {}", source.topic(), source.group())), word(THROTTLED[1].as_millis())];
             for broker in &self.brokers {
-                io.send(*broker, EXPIRING.call(&[key::THROTTLED.into()], args.clone()), Tag::None);
+                io.send(*broker, Lua::Expiring.cached_call(&[key::THROTTLED.into()], args.clone()), Tag::None);
             }
         }
     }
@@ -142,6 +143,6 @@ impl Presence {
 
     fn call(&self, lifetime: Duration) -> ScriptCall {
         let args = self.members.iter().flat_map(|member| [word(member), word(lifetime.as_millis())]);
-        EXPIRING.call(&[key::CONTROLS.into()], args)
+        Lua::Expiring.cached_call(&[key::CONTROLS.into()], args)
     }
 }

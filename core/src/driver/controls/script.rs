@@ -4,7 +4,6 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
-use std::sync::OnceLock;
 
 use bytes::Bytes;
 
@@ -15,43 +14,27 @@ use crate::id::{BrokerId, OpId};
 use crate::key::Key;
 use crate::op::{Call, OpError, Outcome};
 use crate::reply::{ErrorClass, Reply};
+use crate::script::Lua;
 use crate::send::Refused;
 use crate::time::{Mono, Now};
 
-/// A script. Declare it as a `static`, so that its digest is computed once.
-pub(in crate::driver) struct Lua {
-    text: &'static str,
-    sha1: OnceLock<alloc::string::String>,
-}
-
-/// Maintains a sorted set whose scores are expiry times.
-pub(in crate::driver) static EXPIRING: Lua = Lua::new(include_str!("scripts/expiring.lua"));
-
 impl Lua {
-    pub(in crate::driver) const fn new(text: &'static str) -> Self {
-        Self { text, sha1: OnceLock::new() }
-    }
-
-    pub(in crate::driver) fn call(&'static self, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> ScriptCall {
+    pub(in crate::driver) fn cached_call(self, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> ScriptCall {
         let keys_words = keys.iter().map(|key| Bytes::copy_from_slice(key.as_str().as_bytes()));
         ScriptCall { script: self, words: [word(keys.len())].into_iter().chain(keys_words).chain(args).collect() }
-    }
-
-    fn sha1(&'static self) -> &'static str {
-        self.sha1.get_or_init(|| sha1_smol::Sha1::from(self.text).digest().to_string())
     }
 }
 
 /// A script with its keys and arguments.
 pub(crate) struct ScriptCall {
-    script: &'static Lua,
+    script: Lua,
     words: Vec<Bytes>,
 }
 
 impl ScriptCall {
     /// `EVALSHA` if the broker has the script, and otherwise `EVAL`.
     pub(in crate::driver) fn command(&self, is_loaded: bool) -> Command {
-        let head = if is_loaded { ["EVALSHA", self.script.sha1()] } else { ["EVAL", self.script.text] };
+        let head = if is_loaded { ["EVALSHA", self.script.sha1()] } else { ["EVAL", self.script.text()] };
         Command::Raw(head.map(Bytes::from).into_iter().chain(self.words.iter().cloned()).collect())
     }
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::Source;
 use super::io::{Io, Tag};
-use super::script::{Fault, Lua, Response, ScriptCall, numbers, word};
+use super::script::{Fault, Response, ScriptCall, numbers, word};
 use crate::diagnostic::Diagnostic;
 use crate::id::{BrokerId, DeliveryId};
 use crate::key;
@@ -21,20 +21,10 @@ use crate::mutant::Mutant;
 use crate::name::MessageId;
 use crate::output::Delivery;
 use crate::reply::Reply;
+use crate::script::Lua;
 use crate::sync::Arc;
 use crate::time::Mono;
 use crate::topic::run::Run;
-
-static TRACK: Lua = Lua::new(concat!(
-    include_str!("../../scripts/lib/namespace.lua"),
-    include_str!("../../scripts/lib/memory.lua"),
-    include_str!("../../scripts/lib/run.lua"),
-    include_str!("../../scripts/lib/record.lua"),
-    include_str!("../../scripts/lib/marks.lua"),
-    include_str!("scripts/track.lua")
-));
-
-static MARKED: Lua = Lua::new(concat!(include_str!("../../scripts/lib/marks.lua"), include_str!("scripts/marked.lua")));
 
 /// How often a running job's record is written again, which also finds its cancel mark.
 pub(super) const REFRESH: Duration = Duration::from_secs(1);
@@ -115,7 +105,7 @@ pub(super) fn write_call(records: &[Record], io: &Io<'_>) -> Option<ScriptCall> 
     });
     let sent = io.engine.fleet_time(io.now.mono);
     let args = [word(source.group()), word(sent.ceiling()), word(io.brokers.len()), word(sent)];
-    Some(TRACK.call(&keys, args.into_iter().chain(jobs)))
+    Some(Lua::Track.cached_call(&keys, args.into_iter().chain(jobs)))
 }
 
 /// Asks a second broker for the cancel marks of `records`, because a failover can lose those of their own. Returns whether
@@ -153,7 +143,7 @@ pub(in crate::driver) fn find_cancelled(
 ) -> ScriptCall {
     let mut list = String::new();
     jobs.for_each(|(id, run)| _ = write!(list, "{id} {run} "));
-    MARKED.call(&[key::cancel_marks(topic)], [word(group), list.into()])
+    Lua::Marked.cached_call(&[key::cancel_marks(topic)], [word(group), list.into()])
 }
 
 /// The positions of the cancelled jobs, from the reply to a write or to [`find_cancelled`].

@@ -9,12 +9,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::script::{Lua, Response, ScriptCall, word};
+use super::script::{Response, ScriptCall, word};
 use crate::id::BrokerId;
 use crate::key;
+use crate::script::Lua;
 use crate::time::Mono;
-
-static VIEWS: Lua = Lua::new(include_str!("scripts/views.lua"));
 
 const PERIOD: Duration = Duration::from_secs(3);
 /// A name outlives the permits of its last worker.
@@ -48,7 +47,10 @@ impl Views {
         self.survey_at = now + PERIOD;
         self.retain(|_, store| stores.iter().any(|(ready, _)| *ready == store));
         let name = format!("{} {:x}", stores.len(), stores.iter().fold(0, |hash, (store, _)| hash ^ store));
-        let call = || VIEWS.call(&[key::VIEWS.into(), key::CONTROLS.into()], [word(&name), word(LIFETIME.as_millis())]);
+        let call = || {
+            Lua::Views
+                .cached_call(&[key::VIEWS.into(), key::CONTROLS.into()], [word(&name), word(LIFETIME.as_millis())])
+        };
         let due = stores.iter().filter(|(store, _)| self.awaited.insert(*store));
         due.map(|(store, broker)| (*store, *broker, call())).collect()
     }

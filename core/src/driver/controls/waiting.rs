@@ -12,14 +12,13 @@ use bytes::Bytes;
 use super::Source;
 use super::admission::{Grants, Needs};
 use super::io::{Io, Tag};
-use super::script::{Lua, word};
+use super::script::word;
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};
 use crate::key;
 use crate::output::Delivery;
+use crate::script::Lua;
 use crate::time::Mono;
-
-static COUNT: Lua = Lua::new(include_str!("scripts/count.lua"));
 
 /// The most entries in one script, which looks up each id separately.
 const BATCH: usize = 100;
@@ -100,7 +99,7 @@ pub(super) fn set_counted<'a>(
             [if is_retry { key::retry_stream(topic, partition, group) } else { key::partition(topic, partition) }];
         for counts in counts.chunks(2 * BATCH) {
             let args = [word(group), word(&source.consumer)].into_iter().chain(counts.iter().cloned());
-            io.send(broker, COUNT.call(&stream, args), tag());
+            io.send(broker, Lua::CountWaiting.cached_call(&stream, args), tag());
             calls += 1;
         }
     }

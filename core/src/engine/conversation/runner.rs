@@ -21,7 +21,7 @@ use crate::list::{ListSpec, ListSub, PREFIX, Push};
 use crate::name::MessageId;
 use crate::op::{Call, Listen, Mode, Op, Order, Retention, Retry, Send, Start, Sub, Verdict};
 use crate::output::{Closed, ClosedReason, Output};
-use crate::script::Script;
+use crate::script::{Lua, Script};
 use crate::send::Policy;
 use crate::time::{Mono, Wall};
 use crate::topic::{Message, TopicSpec, When};
@@ -598,10 +598,7 @@ fn is_handshake(command: &Command) -> bool {
 }
 
 fn checks_capability(command: &Command) -> bool {
-    let (Command::Raw(words), Command::Raw(check)) = (command, crate::machine::link::capability::check()) else {
-        return false;
-    };
-    words.get(1) == check.get(1)
+    matches!(command.lua(), Some((Lua::CheckScripts, _)))
 }
 
 /// Whether this is the `CLIENT KILL` that ends a handshake. Consumers send theirs as [`Command::Kill`].

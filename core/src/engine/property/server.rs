@@ -10,7 +10,7 @@ use crate::command::{Arg, Command, Eval, ReadGroup};
 use crate::config::Endpoint;
 use crate::key::Key;
 use crate::reply::{Kind, Reply, ReplyBuilder, StreamId, View};
-use crate::script::Script;
+use crate::script::{Lua, Script};
 
 /// The roll that means: healthy, and nothing new.
 pub(super) const CALM: u32 = u32::MAX;
@@ -215,14 +215,14 @@ impl Server {
             Command::Raw(words) if words.first().is_some_and(|word| word == "SCAN") => {
                 scanned(&words[3], roll, &mut build)
             }
-            Command::Raw(words) if words.get(1).is_some_and(|text| text.starts_with(b"-- positions")) => {
+            Command::Raw(words) if Lua::run_by(words) == Some(Lua::Positions) => {
                 let streams = words.len() as u32 - 4;
                 build.array(streams);
                 for n in 0..streams {
                     build.array(2).bulk(b"5-5").int(i64::from(roll >> n.min(10) & 1));
                 }
             }
-            Command::Raw(words) if words.get(1).is_some_and(|text| text.starts_with(b"-- turn")) => {
+            Command::Raw(words) if Lua::run_by(words) == Some(Lua::Turn) => {
                 let record = format!("1700000000000 {} {} 1,1,,0 1 live 0", roll % 11, roll % 3);
                 build.array(3).int(1_700_000_000_000).bulk(record.as_bytes()).int(i64::from(roll % 2));
             }

@@ -21,9 +21,8 @@ use crate::effect::{Cx, Route, ServeTag};
 use crate::mutant::Mutant;
 use crate::reply::{Reply, View};
 use crate::rng::Rng;
+use crate::script::Lua;
 use crate::time::Mono;
-
-const CENSUS: &str = include_str!("../../scripts/call_census.lua");
 
 /// The time from connecting to the first census. Servers that start together have registered by then.
 pub(super) const FIRST_CENSUS: Duration = Duration::from_secs(2);
@@ -114,7 +113,7 @@ impl Server {
         self.agenda.plan_only(cx.now.mono + DEAD_AFTER, Task::Census(state.broker), cx);
         if state.census.sent.is_none() && state.census.takeovers == 0 {
             state.census.sent = Some(cx.now.mono);
-            let command = Command::script(CENSUS, &[self.spec.service.holders()], &[MAX_DEAD]);
+            let command = Command::script(Lua::CallCensus, &[self.spec.service.holders()], &[MAX_DEAD]);
             state.send(command, Route::Serve(self.id, ServeTag::Census), cx);
         }
     }

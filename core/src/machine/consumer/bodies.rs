@@ -15,7 +15,6 @@ use bytes::Bytes;
 use super::deliver::Via;
 use super::fetch::Outstanding;
 use super::{Consumer, Deliveries};
-use crate::command::Command;
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, TopicTag};
 use crate::id::DeliveryId;
@@ -23,8 +22,8 @@ use crate::key::is_adopted;
 use crate::mutant::Mutant;
 use crate::op::Verdict;
 use crate::reply::{Entries, EntriesBuilder, Reply, StreamId};
+use crate::script::Lua;
 
-const SCRIPT: &str = concat!(include_str!("../../scripts/lib/payload.lua"), include_str!("../../scripts/payloads.lua"));
 /// The most entries in one script.
 const PAGE: usize = 200;
 /// The shortest time between two warnings about unreadable bodies.
@@ -60,7 +59,7 @@ impl Consumer {
         let Some(key) = reader.streams.key(stream) else { return };
         let ids = entries.iter().take(PAGE).take_while(|(of, _)| *of == stream).map(|(_, id)| id.to_string());
         let args = [key.as_str().to_string()].into_iter().chain(ids).map(Bytes::from);
-        let script = Command::binary_script(SCRIPT, core::slice::from_ref(key), args);
+        let script = Lua::Payloads.call(core::slice::from_ref(key), args);
         self.prolong_read(at, read, u32::try_from(entries.len()).unwrap_or(u32::MAX));
         self.read_command(at, script, TopicTag::Payloads, cx);
     }

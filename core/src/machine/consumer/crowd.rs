@@ -30,10 +30,9 @@ use crate::key::{self, Key};
 use crate::mutant::Mutant;
 use crate::name::fnv1a;
 use crate::reply::{ErrorClass, ErrorReply, Reply, View};
+use crate::script::Lua;
 use crate::time::Mono;
 
-const TURN: &str =
-    concat!("-- turn\n", include_str!("../../scripts/lib/turn_record.lua"), include_str!("../../scripts/turn.lua"));
 /// A group is a crowd from this many consumer names on.
 const CROWD: usize = 5;
 /// The length of a turn, after which any member may take the next.
@@ -244,7 +243,7 @@ impl Consumer {
         let numbers = [turn_ms, self.paced(TERM_MS), KEY_TTL_MS, alarm.into(), create.into()];
         let numbers = numbers.map(|number| number.to_string());
         let args: Vec<&str> = [group].into_iter().chain(numbers.iter().map(String::as_str)).collect();
-        self.command(at, Command::script(TURN, &keys, &args), TopicTag::Turn, cx);
+        self.command(at, Command::script(Lua::Turn, &keys, &args), TopicTag::Turn, cx);
     }
 
     /// Handles the reply `{the server's time, the record, 1 if this member has taken the turn}`, which is nil if the broker

@@ -37,13 +37,12 @@ pub(crate) struct Tenancy {
     limits: String,
     /// The most messages of one tenant that could start together.
     burst: u32,
-    sha1: String,
 }
 
 impl Tenancy {
     #[cfg(feature = "std")]
     pub(crate) fn new(fields: Vec<String>, limits: String, burst: u32) -> Self {
-        Self { fields, limits, burst, sha1: alloc::format!("{}", sha1_smol::Sha1::from(take::SCRIPT).digest()) }
+        Self { fields, limits, burst }
     }
 
     /// If so, messages are often put back, so the driver counts a delivery only just before its start.

@@ -23,18 +23,11 @@ use crate::mutant::Mutant;
 use crate::name::fnv1a;
 use crate::output::{Event, Warning};
 use crate::reply::Reply;
+use crate::script::Lua;
 use crate::session::report_trim;
 use crate::time::Mono;
 use crate::topic::retention::{Trimmed, VersionedRetention, YOUNG_MS};
 
-const FREE_HANDLED: &str = concat!(
-    include_str!("../../scripts/lib/namespace.lua"),
-    include_str!("../../scripts/lib/memory.lua"),
-    include_str!("../../scripts/lib/padded.lua"),
-    include_str!("../../scripts/lib/payload.lua"),
-    include_str!("../../scripts/lib/payload_trim.lua"),
-    include_str!("../../scripts/free_handled.lua")
-);
 /// The average time from an acknowledgement to the trim that it causes.
 const PERIOD: Duration = Duration::from_secs(10);
 /// After this many acknowledgements, the trim does not wait for the period.
@@ -221,7 +214,7 @@ impl Consumer {
         let taken = key::taken(topic, &self.spec.group, stream);
         let keys = [taken, source, key::groups(topic), key::meta(topic)];
         let (keys, young_ms) = if is_retry { (&keys[..2], 0) } else { (&keys[..], YOUNG_MS) };
-        let script = Command::script(FREE_HANDLED, keys, &[&alloc::format!("{young_ms}")]);
+        let script = Command::script(Lua::FreeHandled, keys, &[&alloc::format!("{young_ms}")]);
         self.command(at, script, TopicTag::FreeHandled(stream), cx);
     }
 

@@ -28,8 +28,7 @@ use crate::effect::{Cx, TopicTag};
 use crate::key;
 use crate::mutant::Mutant;
 use crate::reply::{Reply, StreamId};
-
-const WAKE: &str = include_str!("../../scripts/wake.lua");
+use crate::script::Lua;
 
 /// The duty that a member has from its last wake-up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -118,7 +117,7 @@ impl Consumer {
         let list = key::wake_ups(self.spec.topic.name(), &self.spec.group);
         let ttl_ms = KEY_TTL_MS.to_string();
         let args: Vec<&str> = [&ttl_ms].into_iter().chain(wake_ups).map(String::as_str).collect();
-        self.command(at, Command::script(WAKE, &[list], &args), TopicTag::PassOn, cx);
+        self.command(at, Command::script(Lua::Wake, &[list], &args), TopicTag::PassOn, cx);
     }
 }
 

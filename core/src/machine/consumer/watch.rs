@@ -22,9 +22,9 @@ use crate::effect::{Cx, TopicTag};
 use crate::key::Key;
 use crate::mutant::Mutant;
 use crate::reply::{Entries, ErrorClass, Reply, StreamId};
+use crate::script::Lua;
 use crate::time::Mono;
 
-const POSITIONS: &str = include_str!("../../scripts/positions.lua");
 /// The `COUNT` of `XREAD`. A second entry shows that the stream has a backlog.
 const PEEK: u32 = 2;
 /// How long positions are trusted while the reader works through a backlog. While it waits, `Timing::block` applies.
@@ -321,7 +321,7 @@ impl Consumer {
             }
             Step::Query(streams) => {
                 let keys: Vec<Key> = reader.keys(&streams).cloned().collect();
-                let query = Command::script(POSITIONS, &keys, &[&self.spec.group]);
+                let query = Command::script(Lua::Positions, &keys, &[&self.spec.group]);
                 self.send_unreserved(at, query, TopicTag::Positions, cx);
             }
             Step::Peek(streams) => {

@@ -12,10 +12,7 @@ use crate::id::ConnId;
 use crate::key;
 use crate::output::UnreadyReason;
 use crate::reply::Reply;
-
-/// Reads an undeclared key, in the namespace of its first key.
-const SCRIPT: &str =
-    "return redis.call('EXISTS', (string.gsub(KEYS[1], 'streaming:mq:store$', 'streaming:mq:draining')))";
+use crate::script::Lua;
 
 const SHARDED: &str = "the server refuses scripts whose keys are in different hash slots; use a database with one shard: \
     turn clustering off in Redis Cloud, or choose the policy NoCluster in Azure";
@@ -23,8 +20,8 @@ const UNDECLARED_KEYS: &str = "the server refuses scripts that use undeclared ke
     with --default_lua_flags=allow-undeclared-keys";
 
 /// A script that changes nothing. Its two keys are in different hash slots.
-pub(crate) fn check() -> Command {
-    Command::script(SCRIPT, &[key::STORE.into(), key::ROSTER.into()], &[])
+pub(super) fn check() -> Command {
+    Command::script(Lua::CheckScripts, &[key::STORE.into(), key::ROSTER.into()], &[])
 }
 
 impl Links {

@@ -12,7 +12,7 @@ mod admission;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
 mod backoff;
-pub(crate) mod capability;
+mod capability;
 mod clock;
 mod conn;
 mod dialling;

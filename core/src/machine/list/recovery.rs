@@ -22,12 +22,8 @@ use crate::key::Key;
 use crate::list::PAGES_PER_TURN;
 use crate::mutant::Mutant;
 use crate::reply::{Reply, View};
-use crate::script::Script;
+use crate::script::{Lua, Script};
 use crate::session::Counted;
-
-/// These scripts are sent as text each time. They are rare, and so no `NOSCRIPT` reply can reorder them.
-const HEARTBEAT: &str = include_str!("../../scripts/list_heartbeat.lua");
-const SAVE_CURSOR: &str = include_str!("../../scripts/list_cursor.lua");
 
 /// How long an expired lease is left alone after it was found, in milliseconds. `@imqueue/core` before version 3 sets the
 /// deadline when it starts to wait, so a message that it has just received can look expired.
@@ -147,7 +143,7 @@ impl Consumer {
         let held = if self.spec.safe { reader.held } else { 0 }.to_string();
         let (registry, id, finished) =
             (self.spec.list.registry(), self.leases.consumer_id(), if has_finished { "1" } else { "0" });
-        self.command(at, Command::script(HEARTBEAT, &[registry], &[&id, &held, event, finished]), tag, cx);
+        self.command(at, Command::script(Lua::ListHeartbeat, &[registry], &[&id, &held, event, finished]), tag, cx);
     }
 
     pub(super) fn on_heartbeat(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
@@ -241,7 +237,7 @@ impl Consumer {
                 if let Some(broker) = reader.broker.filter(|_| from != 0 || cursor != 0) {
                     recovery.found_leases |= others_hold;
                     let (registry, cursor) = (self.spec.list.registry(), cursor.to_string());
-                    let command = Command::script(SAVE_CURSOR, &[registry], &[&cursor]);
+                    let command = Command::script(Lua::ListCursor, &[registry], &[&cursor]);
                     cx.effect(Effect::Command { broker, command, route: Route::Discard });
                 }
             }

@@ -9,9 +9,10 @@ use super::Finding;
 use super::text::{self, Commands, count, duration};
 use crate::diagnostic::Level;
 use crate::driver::admin::scope::refusal;
-use crate::driver::admin::{Broker, PAGE_BYTES, Snapshot, TopicKind, TopicSnapshot, lua, parse, word, words};
+use crate::driver::admin::{Broker, PAGE_BYTES, Snapshot, TopicKind, TopicSnapshot, parse, word, words};
 use crate::key;
 use crate::reply::{ErrorClass, Reply, View};
+use crate::script::Lua;
 use crate::topic::stored;
 
 /// How many of the newest dead letters are examined.
@@ -34,8 +35,10 @@ pub(super) struct Sample {
 pub(super) async fn probe(broker: &Broker, topic: &str, now_ms: u64) -> Vec<Sample> {
     let samples = |reply: &Reply| samples(reply, now_ms);
     let stream = key::dead_letters(topic);
-    let script = include_str!("../scripts/dead_reasons.lua");
-    match broker.read(lua(script, core::slice::from_ref(&stream), [word(SAMPLE), word(PAGE_BYTES)]), samples).await {
+    match broker
+        .read(Lua::DeadReasons.call(core::slice::from_ref(&stream), [word(SAMPLE), word(PAGE_BYTES)]), samples)
+        .await
+    {
         Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {
             broker.read(words(["XREVRANGE", stream.as_str(), "+", "-", "COUNT", UNSCRIPTED_SAMPLE]), samples).await
         }

@@ -8,14 +8,12 @@ use core::cmp::Reverse;
 use super::finding::PER_CODE;
 use super::probes::within;
 use crate::driver::admin::scope::join_all;
-use crate::driver::admin::{
-    Admin, Broker, GroupSnapshot, PAGE_BYTES, Snapshot, TopicKind, TopicSnapshot, lua, parse, word,
-};
+use crate::driver::admin::{Admin, Broker, GroupSnapshot, PAGE_BYTES, Snapshot, TopicKind, TopicSnapshot, parse, word};
 use crate::key;
 use crate::name::is_name;
 use crate::reply::Reply;
+use crate::script::Lua;
 
-const SCRIPT: &str = concat!(include_str!("../../../scripts/lib/clock.lua"), include_str!("../scripts/failures.lua"));
 /// How long the samples are reused.
 const FRESH_MS: u64 = 2_000;
 /// The most groups, the most partitions of each on one broker, and the most messages of each kind in a partition.
@@ -87,6 +85,6 @@ async fn sample(broker: &Broker, topic: &str, group: &str, partition: u32) -> Op
         let mut numbers = reply.view().items()?.map(parse::unsigned);
         Some(Sample { failed: numbers.next()??, most_failures: numbers.next()??, oldest_ms: numbers.next()?? })
     };
-    let read = broker.read(lua(SCRIPT, &keys, [word(group), word(MESSAGES), word(PAGE_BYTES / 16)]), parse);
+    let read = broker.read(Lua::Failures.call(&keys, [word(group), word(MESSAGES), word(PAGE_BYTES / 16)]), parse);
     Some(((topic.into(), group.into()), within(&broker.admin, read).await?.ok()?))
 }

@@ -14,9 +14,10 @@ use super::text::shell_word;
 use crate::config::Credentials;
 use crate::diagnostic::Level;
 use crate::driver::admin::scope::{is_outage, join_all, refusal};
-use crate::driver::admin::{Broker, BrokerSnapshot, Snapshot, TopicKind, lua, parse, word, words};
+use crate::driver::admin::{Broker, BrokerSnapshot, Snapshot, TopicKind, parse, word, words};
 use crate::options::{CredentialsSource, Options};
 use crate::reply::{ErrorClass, Reply};
+use crate::script::Lua;
 
 /// What a command or a key pattern is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +117,7 @@ async fn are_allowed(broker: &Broker, lines: &[(&'static str, &str)]) -> Option<
     // The client adds the namespace to the keys of a command, but not to the arguments of a script.
     let args = lines.iter().map(|(line, prefix)| word(line.replace("KEY", &format!("{namespace}{prefix}{PROBE}"))));
     let flags = |reply: &Reply| reply.view().items()?.map(|flag| Some(flag.as_int()? == 1)).collect::<Option<Vec<_>>>();
-    match broker.read(lua(include_str!("../scripts/check_acl.lua"), &[], args), flags).await {
+    match broker.read(Lua::CheckAcl.call(&[], args), flags).await {
         Ok(allowed) if allowed.len() == lines.len() => return Some(allowed),
         Err(error) if is_outage(&error) => return None,
         _ => {}

@@ -16,11 +16,12 @@ use crate::config::Endpoint;
 use crate::diagnostic::Level;
 use crate::driver::admin::drain::Replicas;
 use crate::driver::admin::scope::{cause, join_all};
-use crate::driver::admin::{Admin, Broker, BrokerSnapshot, Snapshot, lua};
+use crate::driver::admin::{Admin, Broker, BrokerSnapshot, Snapshot};
 use crate::driver::client::Client;
 use crate::driver::connect::ConnectError;
 use crate::options::Options;
 use crate::reply::{Info, Reply};
+use crate::script::Lua;
 
 /// A replica reports its offset every second.
 const SILENT_S: u64 = 10;
@@ -68,7 +69,7 @@ async fn refuses_writes(broker: &Broker, state: &BrokerSnapshot) -> bool {
         Some(0) => true,
         None if !state.info.is_empty() => false,
         _ => {
-            let probe = lua(include_str!("../scripts/check_write.lua"), &["streaming:mq:probe:@doctor".into()], None);
+            let probe = Lua::CheckWrite.call(&["streaming:mq:probe:@doctor".into()], None);
             let is_refused = |reply: &Reply| Some(reply.view().as_str()?.contains("NOREPLICAS"));
             broker.read(probe, is_refused).await.unwrap_or_else(|error| cause(&error).contains("NOREPLICAS"))
         }

@@ -9,19 +9,14 @@ use core::slice::from_ref;
 
 use super::Broker;
 use super::item::Item;
-use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word};
+use crate::driver::admin::{PAGE, PAGE_BYTES, parse, word};
 use crate::driver::client::Error;
 use crate::key::Key;
 use crate::reply::{Reply, StreamId, View};
+use crate::script::Lua;
 
 /// The consumer name under which a backlog is taken. Other consumers claim its entries if the drain dies.
 const MOVER: &str = "@drain";
-const TAKE: &str = concat!(
-    include_str!("../../../scripts/lib/payload.lua"),
-    include_str!("../../../scripts/lib/foreign.lua"),
-    include_str!("../../../scripts/lib/padded.lua"),
-    include_str!("../scripts/take_backlog.lua")
-);
 
 /// A pass over one stream, for some of its groups.
 pub(super) struct Backlog<'a> {
@@ -51,7 +46,7 @@ impl<'a> Backlog<'a> {
     pub(super) async fn take(&mut self) -> Result<Option<Vec<Taken>>, Error> {
         let Some(after) = self.after else { return Ok(None) };
         let head = [word(MOVER), word(after), word(PAGE), word(PAGE_BYTES), word(self.min_idle_ms)];
-        let take = lua(TAKE, from_ref(self.stream), head.into_iter().chain(self.groups.iter().map(word)));
+        let take = Lua::TakeBacklog.call(from_ref(self.stream), head.into_iter().chain(self.groups.iter().map(word)));
         let page;
         (self.after, page) = self.source.read(take, parse_page).await?;
         self.has_taken |= !page.is_empty();
@@ -64,9 +59,7 @@ impl<'a> Backlog<'a> {
             return Ok(());
         }
         let args = [word(MOVER)].into_iter().chain(self.groups.iter().map(word));
-        self.source
-            .read(lua(include_str!("../scripts/release_backlog.lua"), from_ref(self.stream), args), parse::any)
-            .await
+        self.source.read(Lua::ReleaseBacklog.call(from_ref(self.stream), args), parse::any).await
     }
 }
 

@@ -10,18 +10,12 @@ use bytes::Bytes;
 use super::Broker;
 use super::item::Item;
 use crate::command::Arg;
-use crate::driver::admin::dead::DELETE_ENTRIES;
-use crate::driver::admin::{PAGE, PAGE_BYTES, lua, on, parse, word};
+use crate::driver::admin::{PAGE, PAGE_BYTES, on, parse, word};
 use crate::driver::client::Error;
 use crate::key::{self, Bucket, Key};
 use crate::reply::{Entries, Reply, StreamId, View};
-use crate::script::Script;
+use crate::script::{Lua, Script};
 
-const REMOVE_BACKLOG: &str = concat!(
-    include_str!("../../../scripts/lib/payload.lua"),
-    include_str!("../../../scripts/lib/payload_trim.lua"),
-    include_str!("../scripts/remove_backlog.lua")
-);
 /// Messages due sooner than this are left to running consumers, which may be moving them already.
 pub(in crate::driver::admin) const MARGIN_MS: u32 = 5_000;
 
@@ -110,7 +104,7 @@ impl Container<'_> {
         let after = skipped.last.unwrap_or(StreamId::MIN);
         let page = |key, margin| {
             let args = [skipped.count, PAGE, PAGE_BYTES].map(word).into_iter().chain([margin]);
-            source.read(lua(include_str!("../scripts/queue_page.lua"), from_ref(key), args), elements)
+            source.read(Lua::QueuePage.call(from_ref(key), args), elements)
         };
         match self {
             Self::Backlog { .. } => Ok(Vec::new()),
@@ -158,14 +152,12 @@ impl Container<'_> {
             Self::Bucket { partition, group, .. } => {
                 let args = [word(offset_ms), word(number)].into_iter().chain(counted(items));
                 let bucket = Partition { number, ..partition }.bucket(group);
-                let put =
-                    concat!(include_str!("../../../scripts/lib/run.lua"), include_str!("../scripts/bucket_put.lua"));
-                lua(put, &keys_of(bucket), args)
+                Lua::BucketPut.call(&keys_of(bucket), args)
             }
             Self::List(list) => on("LPUSH", list, items.iter().flat_map(Item::values)),
             Self::Delayed { set, .. } => {
                 let args = [word(offset_ms)].into_iter().chain(items.iter().flat_map(Item::values));
-                lua(include_str!("../scripts/delayed_put.lua"), from_ref(set), args)
+                Lua::DelayedPut.call(from_ref(set), args)
             }
         };
         target.read(command, parse::any).await.map(|()| Vec::new())
@@ -177,15 +169,15 @@ impl Container<'_> {
         let command = match self {
             Self::Shared { partition, groups, deletes } => {
                 let head = [word(u8::from(deletes)), word(groups.len())].into_iter().chain(groups.iter().map(word));
-                lua(REMOVE_BACKLOG, &[partition.stream()], head.chain(ids))
+                Lua::RemoveBacklog.call(&[partition.stream()], head.chain(ids))
             }
             Self::Backlog { from, group, .. } => on("XACK", from, [word(group)].into_iter().chain(ids)),
-            Self::Dead(topic) => lua(DELETE_ENTRIES, &[key::dead_letters(topic)], ids),
+            Self::Dead(topic) => Lua::DeleteEntries.call(&[key::dead_letters(topic)], ids),
             Self::Bucket { partition, group, .. } => {
                 let args = [word(partition.number)].into_iter().chain(ids).map(Arg::Bytes).collect();
                 return source.eval(Script::Cancel, &keys_of(partition.bucket(group)), args, parse::any).await;
             }
-            Self::List(list) => lua(include_str!("../scripts/queue_remove.lua"), from_ref(list), ids),
+            Self::List(list) => Lua::QueueRemove.call(from_ref(list), ids),
             Self::Delayed { set, .. } => on("ZREM", set, ids),
         };
         source.read(command, parse::any).await

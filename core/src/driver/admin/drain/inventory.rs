@@ -8,11 +8,12 @@ use super::queues::Queues;
 use super::walk::{Keys, Records};
 use super::{Broker, Drain, SILENT_MS};
 use crate::driver::admin::namespaces::Namespaces;
-use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word, words};
+use crate::driver::admin::{PAGE, PAGE_BYTES, parse, word, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::name::{is_name, parse_reader_name};
 use crate::reply::{Reply, View};
+use crate::script::Lua;
 use crate::topic::retention::VersionedRetention;
 
 /// The contents of a draining broker.
@@ -105,7 +106,7 @@ async fn topics(
     let ours: Vec<_> = streams.iter().filter_map(|stream| Some((stream.as_str(), parse_stream(stream)?))).collect();
     let keys: Vec<[Key; 3]> =
         ours.iter().map(|(stream, (topic, _))| [Key::from(*stream), key::meta(topic), key::groups(topic)]).collect();
-    let probes = broker.probe(include_str!("../scripts/probe_streams.lua"), &keys).await?;
+    let probes = broker.probe(Lua::ProbeStreams, &keys).await?;
     for ((stream, (name, partition)), probe) in ours.into_iter().zip(probes) {
         let topic = topics.entry(name.into()).or_default();
         let Some(partition) = partition else {
@@ -158,12 +159,12 @@ impl Broker {
     /// Runs a probe script over `items`, page by page, and returns one result per item.
     pub(super) async fn probe<const KEYS: usize>(
         &self,
-        script: &'static str,
+        script: Lua,
         items: &[[Key; KEYS]],
     ) -> Result<Vec<Probe>, Error> {
         let mut probes = Vec::new();
         while let Some(page) = items.get(probes.len()..).and_then(|rest| rest.chunks(PAGE).next()) {
-            probes.extend(self.read(lua(script, page.as_flattened(), [word(PAGE_BYTES)]), parse_probes).await?);
+            probes.extend(self.read(script.call(page.as_flattened(), [word(PAGE_BYTES)]), parse_probes).await?);
         }
         Ok(probes)
     }

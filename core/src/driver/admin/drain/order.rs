@@ -16,18 +16,12 @@ use super::container::entries;
 use super::item::Item;
 use super::targets::{Target, Targets};
 use super::{Broker, Drain};
-use crate::driver::admin::{PAGE, lua, parse, word, words};
+use crate::driver::admin::{PAGE, parse, word, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::mutant::Mutant;
 use crate::reply::StreamId;
-
-const REQUEUE: &str = concat!(
-    include_str!("../../../scripts/lib/clock.lua"),
-    include_str!("../../../scripts/lib/fold.lua"),
-    include_str!("../../../scripts/lib/padded.lua"),
-    include_str!("../scripts/requeue.lua")
-);
+use crate::script::Lua;
 
 /// The most entries that one script requeues together with the latest arrivals, which ends the race with the producers.
 const REQUEUE_LIMIT: usize = 500;
@@ -138,7 +132,7 @@ impl Stream<'_> {
     /// Takes the lock for `lifetime_ms`, or releases it for 0. Waits while another drain holds it.
     async fn lock(&self, lifetime_ms: u64) -> Result<(), Error> {
         let key = key::reordering(self.key);
-        let lock = lua(include_str!("../scripts/reorder_lock.lua"), &[key], [word(self.holder), word(lifetime_ms)]);
+        let lock = Lua::ReorderLock.call(&[key], [word(self.holder), word(lifetime_ms)]);
         while self.target.read(lock.clone(), parse::number).await? == 0 && lifetime_ms > 0 {
             self.target.admin.wait(LOCK_PAUSE, |_| false).await?;
         }
@@ -178,7 +172,7 @@ impl Stream<'_> {
     /// Moves entries to the end of the stream. Entries of their keys follow them if they are after the id `end`.
     async fn requeue(&self, entries: &[Entry], end: Bytes) -> Result<Vec<StreamId>, Error> {
         let args = [end].into_iter().chain(entries.iter().map(|entry| word(entry.id)));
-        self.target.read(lua(REQUEUE, from_ref(self.key), args), parse::ids).await
+        self.target.read(Lua::Requeue.call(from_ref(self.key), args), parse::ids).await
     }
 }
 

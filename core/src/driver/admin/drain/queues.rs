@@ -17,6 +17,7 @@ use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::list::{Holds, ListSpec, PREFIX, parse_list};
 use crate::reply::ErrorClass;
+use crate::script::Lua;
 
 /// The list queues of a broker.
 #[derive(Default)]
@@ -163,7 +164,7 @@ impl Queues {
 
 async fn probe(broker: &Broker, candidates: &[Candidate<'_>]) -> Result<Vec<Probe>, Error> {
     let keys: Vec<[Key; 1]> = candidates.iter().map(|candidate| [candidate.key.into()]).collect();
-    broker.probe(include_str!("../scripts/probe_queues.lua"), &keys).await
+    broker.probe(Lua::ProbeQueues, &keys).await
 }
 
 fn is_denied(error: &Error) -> bool {

@@ -15,11 +15,12 @@ use super::{Broker, Drain};
 use crate::command::Command;
 use crate::diagnostic::Diagnostic;
 use crate::driver::admin::keys::Scan;
-use crate::driver::admin::{lua, parse, word};
+use crate::driver::admin::{parse, word};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::name::MessageId;
 use crate::reply::Reply;
+use crate::script::Lua;
 
 /// What a server needs for a key or a field besides its contents, in bytes.
 const OVERHEAD: usize = 100;
@@ -71,7 +72,7 @@ impl<'a> RecordTargets<'a> {
     pub(super) async fn put(
         &mut self,
         index: usize,
-        script: &'static str,
+        script: Lua,
         keys: &[Key],
         args: Vec<Bytes>,
     ) -> Result<bool, Error> {
@@ -79,7 +80,7 @@ impl<'a> RecordTargets<'a> {
             keys.iter().map(|key| key.as_str().len() + OVERHEAD).chain(args.iter().map(Bytes::len)).sum::<usize>();
         let target = self.targets.at(index);
         let error =
-            match target.reserve(bytes as u64, self.takes).await? && write(target, lua(script, keys, args)).await? {
+            match target.reserve(bytes as u64, self.takes).await? && write(target, script.call(keys, args)).await? {
                 // A target's own drain copies only the records that arrive before its mark.
                 true if target.broker.is_draining().await? => Error::NoSuchBroker(target.broker.info.address.clone()),
                 true => return Ok(true),
@@ -118,7 +119,7 @@ pub(super) async fn copy_handled(drain: &Drain, source: &Broker, targets: &Targe
 /// Returns `false` if a target was skipped, so that the page must be copied again.
 async fn copy_page(source: &Broker, open: &mut RecordTargets<'_>, keys: &[Key]) -> Result<bool, Error> {
     let numbers = |reply: &Reply| reply.view().items()?.map(parse::unsigned).collect::<Option<Vec<u64>>>();
-    let lifetimes = source.read(lua(include_str!("../scripts/handled_get.lua"), keys, []), numbers).await?;
+    let lifetimes = source.read(Lua::HandledGet.call(keys, []), numbers).await?;
     let mut by_target: BTreeMap<usize, (Vec<Key>, Vec<Bytes>)> = BTreeMap::new();
     for (key, lifetime_ms) in keys.iter().zip(lifetimes).filter(|(_, lifetime_ms)| *lifetime_ms > 0) {
         let Some(message) = key.as_str().rsplit(':').next().and_then(MessageId::parse) else { continue };
@@ -131,7 +132,7 @@ async fn copy_page(source: &Broker, open: &mut RecordTargets<'_>, keys: &[Key]) 
         }
     }
     for (index, (keys, lifetimes)) in by_target {
-        if !open.put(index, include_str!("../scripts/handled_put.lua"), &keys, lifetimes).await? {
+        if !open.put(index, Lua::HandledPut, &keys, lifetimes).await? {
             return Ok(false);
         }
     }

@@ -14,13 +14,13 @@ use super::targets::Targets;
 use super::{Broker, Drain, tracked};
 use crate::diagnostic::Diagnostic;
 use crate::driver::admin::scope::{is_outage, join_all};
-use crate::driver::admin::{PAGE, lua, parse};
+use crate::driver::admin::{PAGE, parse};
 use crate::driver::client::Error;
 use crate::id::BrokerId;
 use crate::key::{self, Key};
 use crate::mutant::Mutant;
 use crate::reply::{Reply, View};
-use crate::script::Script;
+use crate::script::{Lua, Script};
 use crate::topic::partitions::{Count, registrations};
 use crate::topic::registry::Registry;
 use crate::topic::retention::{VersionedRetention, YOUNG_MS};
@@ -225,7 +225,7 @@ impl Broker {
         let mut pages = Vec::new();
         for page in topics.chunks(PAGE) {
             let keys: Vec<Key> = page.iter().flat_map(|topic| [key::meta(topic), key::groups(topic)]).collect();
-            let script = lua(include_str!("../scripts/topic_settings.lua"), &keys, []);
+            let script = Lua::TopicSettings.call(&keys, []);
             pages.push(self.read(script, |reply| Some(reply.clone())).await?);
         }
         Ok(pages)

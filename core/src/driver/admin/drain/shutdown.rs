@@ -8,9 +8,10 @@ use core::time::Duration;
 use super::{Admin, Drain};
 use crate::config::Endpoint;
 use crate::driver::admin::scope::{is_outage, refusal};
-use crate::driver::admin::{lua, parse, word};
+use crate::driver::admin::{parse, word};
 use crate::driver::client::Error;
 use crate::key;
+use crate::script::Lua;
 
 impl Admin {
     /// Starts or resumes draining a broker that will be stopped whether or not the drain succeeds. It differs from
@@ -32,7 +33,7 @@ impl Admin {
         let drain = Drain { is_for_shutdown: true, ..Drain::new(self, broker) };
         // The server refuses an expiry that overflows its clock.
         let lifetime_ms = lifetime.as_millis().clamp(1, 1 << 50);
-        let mark = lua(include_str!("../scripts/mark_shutdown.lua"), &[key::DRAINING.into()], [word(lifetime_ms)]);
+        let mark = Lua::MarkShutdown.call(&[key::DRAINING.into()], [word(lifetime_ms)]);
         drain.source().await?.read(mark, parse::number).await?;
         Ok(drain)
     }
@@ -47,7 +48,7 @@ impl Admin {
         let (broker, mut was_draining) = (self.broker_at(broker).await?, false);
         for space in broker.key_spaces().await? {
             let args = [space.database_arg(), word(space.key(key::DRAINING))];
-            let unmark = lua(include_str!("../scripts/unmark_shutdown.lua"), &[], args);
+            let unmark = Lua::UnmarkShutdown.call(&[], args);
             match broker.read(unmark, parse::number).await {
                 Ok(deleted) => was_draining |= deleted > 0,
                 // A user who may not write to a key space cannot have marked it.

@@ -13,17 +13,11 @@ use super::records::RecordTargets;
 use super::room::Room;
 use super::targets::Targets;
 use crate::driver::admin::keys::Scan;
-use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word};
+use crate::driver::admin::{PAGE, PAGE_BYTES, parse, word};
 use crate::driver::client::Error;
-use crate::driver::controls::EXPIRING;
 use crate::key::{self, Key};
 use crate::reply::{Reply, View};
-
-const PUT: &str = concat!(
-    include_str!("../../../scripts/lib/run.lua"),
-    include_str!("../../../scripts/lib/record.lua"),
-    include_str!("../scripts/records_put.lua")
-);
+use crate::script::Lua;
 
 pub(super) async fn copy_marks(source: &Broker, targets: &Targets, sets: &[Key]) -> Result<(), Error> {
     for set in sets {
@@ -36,7 +30,7 @@ pub(super) async fn copy_marks(source: &Broker, targets: &Targets, sets: &[Key])
                 .copied()
                 .flatten()
                 .flat_map(|(mark, expiry)| [word(mark), word(expiry.saturating_sub(now_ms).max(1))]);
-            let call = EXPIRING.call(from_ref(set), args);
+            let call = Lua::Expiring.cached_call(from_ref(set), args);
             for target in targets.iter() {
                 target.broker.read(call.command(false), parse::any).await?;
             }
@@ -52,7 +46,7 @@ pub(super) async fn copy_records(source: &Broker, targets: &Targets, since_ms: u
     while let Some(keys) = scan.next(source).await? {
         let mut keys: Vec<Key> = keys.into_iter().map(Key::from).collect();
         while !keys.is_empty() {
-            let get = lua(include_str!("../scripts/records_get.lua"), &keys, [word(PAGE_BYTES), word(since_ms)]);
+            let get = Lua::RecordsGet.call(&keys, [word(PAGE_BYTES), word(since_ms)]);
             let hashes = source.read(get, hashes).await?;
             let (mut names, mut fields) = (Vec::new(), Vec::new());
             for (key, values) in keys.drain(..hashes.len().min(keys.len())).zip(hashes) {
@@ -63,7 +57,9 @@ pub(super) async fn copy_records(source: &Broker, targets: &Targets, since_ms: u
             // Each repetition has one target less.
             while !is_stored {
                 let (index, target) = targets.roomiest();
-                is_stored = targets.put(index, PUT, &names, [&[word(target.offset_ms)], &fields[..]].concat()).await?;
+                is_stored = targets
+                    .put(index, Lua::RecordsPut, &names, [&[word(target.offset_ms)], &fields[..]].concat())
+                    .await?;
             }
         }
     }

@@ -8,13 +8,12 @@ use super::Broker;
 use crate::driver::admin::keys::Scan;
 use crate::driver::admin::namespaces::Namespaces;
 use crate::driver::admin::scope::unless_refused;
-use crate::driver::admin::{PAGE, lua, word};
+use crate::driver::admin::{PAGE, word};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::reply::{Reply, View};
+use crate::script::Lua;
 use crate::sync::Mutex;
-
-const WALK: &str = concat!(include_str!("../../../scripts/lib/namespace.lua"), include_str!("../scripts/walk.lua"));
 
 /// The result of one walk over a broker's keys.
 #[derive(Clone, Debug, Default)]
@@ -91,7 +90,7 @@ impl Keys {
                 keys.records.handled |= parts.next()?.as_int()? == 1;
                 Some(next)
             };
-            cursor = broker.read(lua(WALK, &[key::STORE.into()], [word(&cursor)]), add).await?;
+            cursor = broker.read(Lua::Walk.call(&[key::STORE.into()], [word(&cursor)]), add).await?;
             keys.pages += 1;
         }
         keys.streams.retain(|stream| stream.starts_with(key::TOPIC_STREAMS.trim_end_matches('*')));

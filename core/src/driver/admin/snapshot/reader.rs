@@ -14,10 +14,11 @@ use crate::command::Command;
 use crate::driver::admin::pipeline::try_all;
 use crate::driver::admin::queues::{Here, Lies};
 use crate::driver::admin::scope::{is_outage, refusal, unless_refused};
-use crate::driver::admin::{Broker, lua, on, parse, words};
+use crate::driver::admin::{Broker, on, parse, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::reply::{ErrorClass, Reply};
+use crate::script::Lua;
 use crate::sync::Mutex;
 
 /// Topics read at a time. With the partitions of each, at most 512 commands are in flight.
@@ -178,7 +179,7 @@ impl Reader {
         }
         let mut sum = 0u64;
         for streams in streams.chunks(STREAMS_PER_SCRIPT) {
-            let script = lua(include_str!("../scripts/added.lua"), streams, None);
+            let script = Lua::Added.call(streams, None);
             let Some(Some(added)) = self.optional("EVAL", script, |reply| Some(parse::number(reply))).await? else {
                 return Ok(None);
             };

@@ -8,10 +8,11 @@ use alloc::vec::Vec;
 use super::reader::Reader;
 use crate::driver::admin::pipeline::try_all;
 use crate::driver::admin::scope::unless_refused;
-use crate::driver::admin::{lua, parse, words};
+use crate::driver::admin::{parse, words};
 use crate::driver::client::Error;
 use crate::key::Key;
 use crate::reply::Reply;
+use crate::script::Lua;
 
 /// The most request lists that are read on one broker. A service has up to three.
 const MAX_LISTS: usize = 600;
@@ -58,7 +59,7 @@ impl Reader {
             let mut parts = reply.view().items()?;
             Some((parse::unsigned(parts.next()?)?, parts.next().and_then(|date| date.as_str()?.parse().ok())))
         };
-        let script = lua(include_str!("../scripts/requests.lua"), &[Key::from(key)], None);
+        let script = Lua::Requests.call(&[Key::from(key)], None);
         let (waiting, date) = match unless_refused(broker.read(script, head).await)? {
             Some(head) => head,
             None => (broker.size("LLEN", key).await?, None),

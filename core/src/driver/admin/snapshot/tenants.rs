@@ -13,18 +13,13 @@ use super::reader::Reader;
 use super::shard::Shard;
 use super::topic::IN_FLIGHT;
 use crate::driver::admin::pipeline::try_all;
-use crate::driver::admin::{lua, parse, word, words};
+use crate::driver::admin::{parse, word, words};
 use crate::driver::client::Error;
 use crate::key;
 use crate::name::is_name;
 use crate::reply::{Reply, View};
+use crate::script::Lua;
 
-const SCRIPT: &str = concat!(
-    include_str!("../../../scripts/lib/namespace.lua"),
-    include_str!("../../../scripts/lib/clock.lua"),
-    include_str!("../../../scripts/lib/tenant_queues.lua"),
-    include_str!("../scripts/tenants.lua")
-);
 /// The tenants that are read in each index, and those that a group lists.
 const READ: usize = 100;
 const LISTED: usize = 10;
@@ -68,7 +63,7 @@ impl Reader {
             })
         };
         let tenants = |reply: &Reply| reply.view().items()?.map(tenant).collect();
-        let script = lua(SCRIPT, &keys, [word(topic), word(&figures.group), index, word(READ), word(2 * LISTED)]);
+        let script = Lua::Tenants.call(&keys, [word(topic), word(&figures.group), index, word(READ), word(2 * LISTED)]);
         figures.tenants = self.optional("EVAL", script, tenants).await?.unwrap_or_default();
         figures.throttled = throttled(&figures.tenants, waiting);
         Ok(())

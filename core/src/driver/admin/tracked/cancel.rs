@@ -11,13 +11,13 @@ use super::search::{Depth, Subject};
 use super::tracking::Tracking;
 use crate::diagnostic::Diagnostic;
 use crate::driver::Topic;
-use crate::driver::admin::{Access, Admin, Broker, Scope, check, lua, parse, word};
+use crate::driver::admin::{Access, Admin, Broker, Scope, check, parse, word};
 use crate::driver::client::Error;
-use crate::driver::controls::EXPIRING;
 use crate::key::{self, Key};
 use crate::mutant::Mutant;
 use crate::name::MessageId;
 use crate::reply::StreamId;
+use crate::script::Lua;
 use crate::topic::run::{Run, is_reusable};
 
 /// How long a cancel mark lasts after its run is due.
@@ -108,12 +108,13 @@ impl Admin {
         let scoped = (!self.is_mutant(Mutant::CancellationCoversName)).then(|| format!("{mark}@"));
         let lifetime = word(MARK_MS.saturating_add(open.longest_wait_ms));
         let args = runs.chain(scoped).chain([mark.clone()]).flat_map(|member| [member.into(), lifetime.clone()]);
-        let (call, removes) = (&EXPIRING.call(&[key::cancel_marks(topic)], args), open.is_scheduled && group.is_none());
+        let (call, removes) =
+            (&Lua::Expiring.cached_call(&[key::cancel_marks(topic)], args), open.is_scheduled && group.is_none());
         let locks = &open.locks;
         let cancel = |broker: Broker| async move {
             broker.read(call.command(false), parse::any).await?;
             if !locks.is_empty() {
-                broker.read(lua(include_str!("../scripts/unlock.lua"), locks, []), parse::any).await?;
+                broker.read(Lua::Unlock.call(locks, []), parse::any).await?;
             }
             if removes { broker.cancel(topic, &[id]).await } else { Ok(0) }
         };
@@ -150,7 +151,7 @@ impl Admin {
         self.client.report(Diagnostic::warning("cancel_untracked", message).with_remedy(remedy));
         let exists = tracking == Tracking::Off || scope.groups_or(None, topic, id).await?.contains(group);
         if exists {
-            let call = &EXPIRING.call(&[key::tracking(topic, group)], [word("off"), word(MARK_MS)]);
+            let call = &Lua::Expiring.cached_call(&[key::tracking(topic, group)], [word("off"), word(MARK_MS)]);
             scope.each(|broker| async move { broker.read(call.command(false), parse::any).await }).await?;
         }
         Ok(exists)
@@ -189,18 +190,12 @@ impl Broker {
         group: &str,
         last: StreamId,
     ) -> Result<(), Error> {
-        const SCRIPT: &str = concat!(
-            include_str!("../../../scripts/lib/padded.lua"),
-            include_str!("../../../scripts/lib/run.lua"),
-            include_str!("../../../scripts/lib/ended.lua"),
-            include_str!("../scripts/end_skipped.lua")
-        );
         for partition in partitions.iter().copied().filter(|_| last > StreamId::MIN) {
             let (bucket, retries) =
                 (key::retry_bucket(topic, partition, group), key::retry_stream(topic, partition, group));
             let keys = [key::endings(topic), key::partition(topic, partition), retries, bucket.items, bucket.bodies];
             let args = [word(group), word(last), word(ENDINGS.div_ceil(partitions.len()))];
-            self.read(lua(SCRIPT, &keys, args), parse::any).await?;
+            self.read(Lua::EndSkipped.call(&keys, args), parse::any).await?;
         }
         Ok(())
     }

@@ -9,19 +9,12 @@ use super::tracking::Tracking;
 use crate::driver::admin::scope::refusal;
 use crate::driver::admin::{Broker, Scope, parse, word};
 use crate::driver::client::Error;
-use crate::driver::controls::{Lua, ScriptCall, cancelled_positions, find_cancelled};
+use crate::driver::controls::{ScriptCall, cancelled_positions, find_cancelled};
 use crate::key;
 use crate::name::MessageId;
 use crate::reply::{ErrorClass, Reply, View};
+use crate::script::Lua;
 use crate::topic::run::{Run, is_reusable};
-
-static FIND_JOB: Lua = Lua::new(concat!(
-    include_str!("../../../scripts/lib/namespace.lua"),
-    include_str!("../../../scripts/lib/memory.lua"),
-    include_str!("../../../scripts/lib/padded.lua"),
-    include_str!("../../../scripts/lib/run.lua"),
-    include_str!("../scripts/find_job.lua")
-));
 
 /// A job in one group.
 #[derive(Clone, Copy)]
@@ -104,7 +97,7 @@ impl Broker {
             let args =
                 [word(job.topic), word(job.group), word(job.id), horizon.clone(), word(step), position, word(backlog)];
             let found;
-            (cursor, found) = self.call(&FIND_JOB.call(&keys, args), page).await?;
+            (cursor, found) = self.call(&Lua::FindJob.cached_call(&keys, args), page).await?;
             evidence.records.clear();
             evidence.merge(found);
         }

@@ -6,12 +6,11 @@
 use alloc::sync::Arc;
 use core::time::Duration;
 
-use super::super::script::{Lua, Response, ScriptCall, numbers, word};
+use super::super::script::{Response, ScriptCall, numbers, word};
 use super::allowance::{AllowanceId, Context, Grant};
 use crate::key::Key;
+use crate::script::Lua;
 use crate::time::Mono;
-
-static PERMITS: Lua = Lua::new(include_str!("../scripts/permits.lua"));
 
 const LEASE: Duration = Duration::from_secs(15);
 /// Handlers are cancelled this long after the last confirmed call was sent, which is before the brokers' lease ends.
@@ -175,6 +174,7 @@ impl Permits {
     pub(super) fn call(&self, key: &Key, (holder, number): (&str, u64), queues: &[u64]) -> ScriptCall {
         let numbers = [number, self.held as u64, queues.len() as u64, self.limit as u64, LEASE.as_millis() as u64];
         let queue = self.id.tenant.and(queues.first()).map(word);
-        PERMITS.call(core::slice::from_ref(key), [word(holder)].into_iter().chain(numbers.map(word)).chain(queue))
+        Lua::Permits
+            .cached_call(core::slice::from_ref(key), [word(holder)].into_iter().chain(numbers.map(word)).chain(queue))
     }
 }

@@ -7,15 +7,13 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::super::limit::Rate;
-use super::super::script::{Lua, ScriptCall, numbers, word};
+use super::super::script::{ScriptCall, numbers, word};
 use super::allowance::{Context, Grant, Output};
 use crate::id::BrokerId;
 use crate::key::Key;
 use crate::reply::Reply;
+use crate::script::Lua;
 use crate::time::Mono;
-
-static TOKENS: Lua = Lua::new(include_str!("../scripts/tokens.lua"));
-static REFUND: Lua = Lua::new(include_str!("../scripts/refund.lua"));
 
 /// How early the first and the second record broker grant a token. The difference absorbs the delay between the calls.
 const EARLY: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(100)];
@@ -92,7 +90,8 @@ impl Tokens {
         let places = if self.is_of_tenant { 0 } else { self.places(queues.len()) };
         let [early, line] = [EARLY[usize::from(is_later)], LINE].map(|time| word(time.as_micros()));
         let args = [self.interval(), word(queues.len()), early, word(places), line, word(spare)];
-        TOKENS.call(from_ref(key), args.into_iter().chain(queues.iter().filter(|_| self.is_of_tenant).map(word)))
+        Lua::Tokens
+            .cached_call(from_ref(key), args.into_iter().chain(queues.iter().filter(|_| self.is_of_tenant).map(word)))
     }
 
     pub(super) fn parse(reply: &Reply) -> Option<Grant> {
@@ -133,7 +132,7 @@ impl Tokens {
     fn refund(&self, key: &Key, (broker, receipt): (BrokerId, Bytes), unused: usize, cx: &mut Context<'_>) {
         cx.outputs.push(Output::Call(
             broker,
-            REFUND.call(from_ref(key), [receipt, self.interval(), word(unused)]),
+            Lua::Refund.cached_call(from_ref(key), [receipt, self.interval(), word(unused)]),
             None,
         ));
     }

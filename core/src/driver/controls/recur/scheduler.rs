@@ -23,14 +23,13 @@ use crate::driver::client::{BrokerInfo, Client, Error, Stopped};
 use crate::driver::controls::gates::Request;
 use crate::driver::controls::pair::Pair;
 use crate::driver::controls::schedule::time_of;
-use crate::driver::controls::script::{Fault, Lua, numbers, word};
+use crate::driver::controls::script::{Fault, numbers, word};
 use crate::driver::message::{self, Completion};
 use crate::key;
 use crate::mutant::Mutant;
+use crate::script::Lua;
 use crate::topic::Message;
 use crate::topic::run::Run;
-
-static RECUR: Lua = Lua::new(include_str!("../scripts/recur.lua"));
 
 const CLAIM: Duration = Duration::from_secs(10);
 const CLAIM_RENEWAL: Duration = Duration::from_secs(3);
@@ -159,7 +158,7 @@ impl<'a> Scheduler<'a> {
             let [claim, record] = [CLAIM, RECORD].map(|time| time.as_millis() as u64);
             let args = [last, next, if has_claim { tick } else { 0 }, self.id, claim, record, sent].map(word);
             let args = args.into_iter().chain([self.job.schedule.identity().into()]);
-            let call = RECUR.call(&keys, [word(&self.member)].into_iter().chain(args));
+            let call = Lua::Recur.cached_call(&keys, [word(&self.member)].into_iter().chain(args));
             let request = |ticket| message::Message::Control(Request::Script(broker, call, ticket).into());
             let Ok(Completion::Script(result)) = self.client().inbox().push_with_ticket(request).await else {
                 return Err(Stopped);

@@ -13,13 +13,7 @@ impl Runner {
         match output {
             Output::Dial { conn, to } => format!("dial c{} {to}", self.conns.name(*conn)),
             Output::Send { conn, command } => {
-                let mut text = format!("{command:?}");
-                // A raw script is shown by the name in its first line.
-                if let (true, Some(from), Some(to)) = (text.starts_with("EVAL -- "), text.find("\\n"), text.find("… "))
-                {
-                    text.replace_range(from..to + "…".len(), "");
-                }
-                format!("c{} {}", self.conns.name(*conn), self.shorten(&text))
+                format!("c{} {}", self.conns.name(*conn), self.shorten(&format!("{command:?}")))
             }
             Output::Hangup(conn) => format!("hangup c{}", self.conns.name(*conn)),
             Output::Datagram { to, payload } => {

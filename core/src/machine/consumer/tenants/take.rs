@@ -27,17 +27,9 @@ use crate::effect::{Cx, TopicTag};
 use crate::key;
 use crate::op::Order;
 use crate::reply::{Entries, EntriesBuilder, ErrorClass, Reply, StreamId, View};
+use crate::script::Lua;
 use crate::time::Mono;
 
-pub(super) const SCRIPT: &str = concat!(
-    include_str!("../../../scripts/lib/namespace.lua"),
-    include_str!("../../../scripts/lib/memory.lua"),
-    include_str!("../../../scripts/lib/fold.lua"),
-    include_str!("../../../scripts/lib/payload.lua"),
-    include_str!("../../../scripts/lib/tenant_queues.lua"),
-    include_str!("../../../scripts/lib/tenant_sort.lua"),
-    include_str!("../../../scripts/take_turns.lua")
-);
 /// Less credit than the first number is not divided among brokers. The second is the most entries in one take.
 const BATCH: [u32; 2] = [8, 256];
 /// The most tenants that count towards a broker's turns, so that a broker with few is still visited.
@@ -248,7 +240,8 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let streams = count.map(|_| reader.streams_to_visit(self.spec.order, cx.now.mono)).unwrap_or_default();
         let (takes, topic, most) = (&mut reader.takes, self.spec.topic.name(), count.unwrap_or(0));
-        let script = if takes.has_script { ["EVALSHA", &tenancy.sha1] } else { ["EVAL", SCRIPT] };
+        let script =
+            if takes.has_script { ["EVALSHA", Lua::TakeTurns.sha1()] } else { ["EVAL", Lua::TakeTurns.text()] };
         let keys = [key::tenants(topic, &self.spec.group), key::partition(topic, 0)];
         let (rule, shared) = (tenancy.rule(self.spec.order), if reader.exclusive { 0 } else { reader.streams.len() });
         let fixed = ["2", keys[0].as_str(), keys[1].as_str(), topic, &self.spec.group, &self.name, &rule];

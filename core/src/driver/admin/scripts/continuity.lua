@@ -1,0 +1,1 @@
+local serial = tonumber(redis.call('GET', KEYS[1])) or 0 if serial == 0 or ARGV[1] == 'raise' then redis.call('PERSIST', KEYS[1]) redis.call('SET', KEYS[1], serial + 1) end return serial

@@ -1,0 +1,1 @@
+return xdel(KEYS[1], ARGV)

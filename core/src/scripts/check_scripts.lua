@@ -1,0 +1,1 @@
+return redis.call('EXISTS', (string.gsub(KEYS[1], 'streaming:mq:store$', 'streaming:mq:draining')))

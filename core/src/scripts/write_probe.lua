@@ -1,0 +1,1 @@
+redis.call('PERSIST', KEYS[1]) return redis.call('SET', KEYS[1], '', 'PX', 30000)

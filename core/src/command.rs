@@ -217,11 +217,20 @@ impl From<&'static str> for Arg {
 }
 
 impl Lua {
-    /// The command that runs the script.
+    /// The command that runs the script. The link replaces a digest with the text if the server may lack the script.
     pub(crate) fn call(self, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> Command {
-        let head = ["EVAL".into(), self.text().into(), alloc::format!("{}", keys.len()).into()];
+        let head = self.head(if self.is_sent_by_digest() { By::Sha1 } else { By::Text });
+        let count = alloc::format!("{}", keys.len()).into();
         let keys = keys.iter().map(|key| Bytes::copy_from_slice(key.as_str().as_bytes()));
-        Command::Raw(head.into_iter().chain(keys).chain(args).collect())
+        Command::Raw(head.into_iter().chain([count]).chain(keys).chain(args).collect())
+    }
+
+    /// The first two words of a call.
+    pub(crate) fn head(self, by: By) -> [Bytes; 2] {
+        match by {
+            By::Sha1 => ["EVALSHA".into(), self.sha1().into()],
+            By::Text => ["EVAL".into(), self.text().into()],
+        }
     }
 }
 

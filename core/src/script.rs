@@ -159,10 +159,6 @@ impl Script {
     const fn row(self) -> Lua {
         Lua::ALL[self as usize]
     }
-
-    pub(crate) const fn bit(self) -> u64 {
-        1 << self as u32
-    }
 }
 
 impl From<Script> for Lua {

@@ -1,5 +1,8 @@
 //! Declares each script once: its name, its file, and the files of `scripts/lib` that are prepended to it, in order.
 //!
+//! A script that runs by `EVAL` is sent as text each time, so it must be short or rare. One that runs by `EVALSHA` is repeated
+//! after `NOSCRIPT`, so its caller must allow for later commands that overtake it.
+//!
 //! After a change to a row or to a Lua file, `FLOTA_BLESS=1 .ci/quick` rewrites the digests.
 
 use bytes::Bytes;
@@ -7,7 +10,7 @@ use bytes::Bytes;
 use super::digests::DIGESTS;
 
 macro_rules! catalogue {
-    ($(#[$cfg:meta] $folder:literal { $($row:ident: $file:literal $(uses $($library:ident),+)?;)+ })+) => {
+    ($(#[$cfg:meta] $folder:literal by $verb:ident { $($row:ident: $file:literal $(uses $($library:ident),+)?;)+ })+) => {
         /// A row of the catalogue. It is public only for Flota's own crates, and any release may change the rows.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
@@ -23,6 +26,7 @@ macro_rules! catalogue {
 
         static ROWS: &[Row] = &[$($(#[$cfg] Row {
             name: stringify!($row),
+            verb: stringify!($verb),
             files: &[$($(concat!("scripts/lib/", stringify!($library), ".lua"),)+)? concat!($folder, "/", $file, ".lua")],
             text: concat!(
                 $($(include_str!(concat!("../scripts/lib/", stringify!($library), ".lua")),)+)?
@@ -35,7 +39,7 @@ macro_rules! catalogue {
 catalogue! {
     // The variants of `Script`, in its order.
     #[cfg(true)]
-    "scripts" {
+    "scripts" by EVALSHA {
         Ack: "ack";
         CallAnswer: "call_answer";
         CallAsk: "call_ask";
@@ -70,26 +74,27 @@ catalogue! {
         Tick: "tick";
         Trim: "trim" uses namespace, memory, clock, payload, payload_trim;
         Waits: "waits";
+        // Those of fair groups.
+        FreeHandled: "free_handled" uses namespace, memory, padded, payload, payload_trim;
+        TakeTurns: "take_turns" uses namespace, memory, fold, payload, tenant_queues, tenant_sort;
     }
-    // The other scripts of the engine.
+    // The other scripts of the engine. Those of the handshake and of list recovery must not be reordered.
     #[cfg(true)]
-    "scripts" {
+    "scripts" by EVAL {
         CallCensus: "call_census";
         CheckScripts: "check_scripts";
-        FreeHandled: "free_handled" uses namespace, memory, padded, payload, payload_trim;
         ListCursor: "list_cursor";
         ListHeartbeat: "list_heartbeat";
         Listings: "listings";
         Payloads: "payloads" uses payload;
         Positions: "positions";
-        TakeTurns: "take_turns" uses namespace, memory, fold, payload, tenant_queues, tenant_sort;
         Turn: "turn" uses turn_record;
         Wake: "wake";
         WriteProbe: "write_probe";
     }
     // The job controls.
     #[cfg(feature = "std")]
-    "driver/controls/scripts" {
+    "driver/controls/scripts" by EVALSHA {
         CountWaiting: "count";
         Expiring: "expiring";
         Marked: "marked" uses marks;
@@ -100,9 +105,14 @@ catalogue! {
         Track: "track" uses namespace, memory, run, record, marks;
         Views: "views";
     }
-    // The admin API and the command.
+    // Lookups of jobs are polled.
     #[cfg(feature = "std")]
-    "driver/admin/scripts" {
+    "driver/admin/scripts" by EVALSHA {
+        FindJob: "find_job" uses namespace, memory, padded, run;
+    }
+    // The rest of the admin API, and the command.
+    #[cfg(feature = "std")]
+    "driver/admin/scripts" by EVAL {
         Added: "added";
         BucketPut: "bucket_put" uses run;
         CheckAcl: "check_acl";
@@ -114,7 +124,6 @@ catalogue! {
         DeleteEntries: "delete_entries" uses payload, payload_trim;
         EndSkipped: "end_skipped" uses padded, run, ended;
         Failures: "failures" uses clock;
-        FindJob: "find_job" uses namespace, memory, padded, run;
         HandledGet: "handled_get";
         HandledPut: "handled_put";
         JobsPage: "jobs_page" uses padded, payload;
@@ -151,6 +160,7 @@ catalogue! {
 
 struct Row {
     name: &'static str,
+    verb: &'static str,
     files: &'static [&'static str],
     text: &'static str,
 }
@@ -189,5 +199,9 @@ impl Lua {
     #[must_use]
     pub const fn sha1(self) -> &'static str {
         DIGESTS[self as usize]
+    }
+
+    pub(crate) fn is_sent_by_digest(self) -> bool {
+        ROWS[self as usize].verb == "EVALSHA"
     }
 }

@@ -35,15 +35,15 @@ pub(super) const DIGESTS: &[&str] = &[
     "5efbde9c3f44355041ebe09b1b391a2e1ae596fb", // Tick
     "fa2d04fe14700371e46ae47182985f9438ae1911", // Trim
     "7eb5a3710af8d4fc31f5419e35e5f0d83a909666", // Waits
+    "86d77a11207c13e4c4b29f18f974c0fd43a29fef", // FreeHandled
+    "2e40cb15049cdf8103cc8d5205dd94a36e9e5a12", // TakeTurns
     "7a42e89ebac209cc71b12894aa7a351725172a91", // CallCensus
     "f7c969f2cc769239090eab880f6ec1671ce9a5bb", // CheckScripts
-    "86d77a11207c13e4c4b29f18f974c0fd43a29fef", // FreeHandled
     "0bbd18a4b4e994a8dc7ca9f8211fb8cfff172b8c", // ListCursor
     "6a95d4b8549322ba876f3c5ed18208d00b9c7548", // ListHeartbeat
     "c0c181a28fcdbce9191a62b8a2902315a4f905ee", // Listings
     "05b67d57f816f2f7a0683bd5d9a12b30914c82a0", // Payloads
     "4c781194be1cda1ac29cb1fc873ac6d7938b5de1", // Positions
-    "2e40cb15049cdf8103cc8d5205dd94a36e9e5a12", // TakeTurns
     "71c0ab3d7419b4d0f5acf60bcc8e52c55d7a3f23", // Turn
     "e588b7bddb4d41c6564ea5bea78ccbea081c4738", // Wake
     "3de211ce4a698a14aaaa23d1df62693eb19e1ff0", // WriteProbe
@@ -56,6 +56,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "a54f34cdf027bff2bcc8c0d12cc743399c77deb4", // Tokens
     "48cda9760705cb611266231c1ba6796e678f135e", // Track
     "509406b6c2b857406c89a9b1b405cb249d6b73fd", // Views
+    "bb8f4dc6ab3ec9356fcab7fc2e01c9700518605e", // FindJob
     "ac80f999ac334fd75076036884e401edbb0c29da", // Added
     "af41668fb46309a123ef4bb888fd4cb1ceac46e6", // BucketPut
     "99979dbcf3bc0086241ace04aab778c33c7aa680", // CheckAcl
@@ -67,7 +68,6 @@ pub(super) const DIGESTS: &[&str] = &[
     "5bca31231854b029594760ad1cc97728fa9c047d", // DeleteEntries
     "89d4d151dcd233ff2ae423a58ba10f777a416400", // EndSkipped
     "55e424e9cccb350acb70c6f88a617c39b36885a2", // Failures
-    "bb8f4dc6ab3ec9356fcab7fc2e01c9700518605e", // FindJob
     "d8457482233fb4c7702c4c1dedfb0a5dc5000c15", // HandledGet
     "c1eb5addba9fcf8bfa2894200d322a071247e80d", // HandledPut
     "9f154ffdb2717346d24f4ab4d4406856164bae40", // JobsPage

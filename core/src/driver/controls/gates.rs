@@ -12,8 +12,9 @@ use super::final_records::FinalRecords;
 use super::gate::Gate;
 use super::io::{Io, Reports, Tag};
 use super::pair::{Pair, RecordBrokers};
-use super::script::{Calls, ScriptCall};
+use super::script::Calls;
 use super::{Controlled, Source};
+use crate::command::Command;
 use crate::diagnostic::Diagnostic;
 use crate::driver::inbox::{Completions, Ticket};
 use crate::driver::message::{Completion, Decision, Queue};
@@ -36,7 +37,7 @@ pub(crate) enum Request {
     /// Answered with [`Completion::Pair`], for this name.
     Pair(Box<str>, Ticket),
     /// Answered with [`Completion::Script`].
-    Script(BrokerId, ScriptCall, Ticket),
+    Script(BrokerId, Command, Ticket),
 }
 
 /// Inputs only change state. The commands that follow from them are sent by the next [`advance`](Self::advance).
@@ -215,20 +216,13 @@ impl Gates {
         self.shared.calls.awaits(op)
     }
 
-    pub(in crate::driver) fn on_done(
-        &mut self,
-        engine: &mut Engine,
-        now: Now,
-        op: OpId,
-        result: Result<Outcome, OpError>,
-    ) {
-        self.shared.calls.on_done(engine, now, op, result);
+    pub(in crate::driver) fn on_done(&mut self, engine: &Engine, op: OpId, result: Result<Outcome, OpError>) {
+        self.shared.calls.on_done(engine, op, result);
         self.has_changed = true;
     }
 
     pub(in crate::driver) fn on_fleet_changed(&mut self, engine: &Engine, now: Mono) {
         self.shared.brokers.update(engine, now);
-        self.shared.calls.on_fleet_changed();
         (self.shared.has_fleet_changed, self.has_changed) = (true, true);
     }
 

@@ -6,8 +6,9 @@ use core::time::Duration;
 
 use super::admission::CallTag;
 use super::pair::RecordBrokers;
-use super::script::{Calls, ScriptCall};
+use super::script::Calls;
 use super::tracking::Record;
+use crate::command::Command;
 use crate::diagnostic::Diagnostic;
 use crate::driver::inbox::Ticket;
 use crate::engine::Engine;
@@ -70,7 +71,7 @@ pub(super) struct Io<'a> {
 }
 
 impl Io<'_> {
-    pub(super) fn send(&mut self, broker: BrokerId, call: ScriptCall, tag: Tag) {
+    pub(super) fn send(&mut self, broker: BrokerId, call: Command, tag: Tag) {
         self.calls.send(self.engine, self.now, broker, call, tag);
     }
 

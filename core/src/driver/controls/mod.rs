@@ -45,7 +45,7 @@ pub(in crate::driver) use presence::Registration;
 pub use recur::{Recurring, RecurringRun};
 pub use schedule::Schedule;
 pub(crate) use script::Fault;
-pub(in crate::driver) use script::{ScriptCall, word};
+pub(in crate::driver) use script::word;
 use signals::Signals;
 pub(in crate::driver) use tracking::{MAX_TEXT, cancelled_positions, find_cancelled};
 

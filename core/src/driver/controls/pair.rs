@@ -11,8 +11,9 @@ use core::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::script::{Response, ScriptCall};
+use super::script::Response;
 use super::views::Views;
+use crate::command::Command;
 use crate::engine::Engine;
 use crate::id::BrokerId;
 use crate::mutant::Mutant;
@@ -107,7 +108,7 @@ impl RecordBrokers {
     }
 
     /// Returns the calls that list this worker's view, if it `has_limits` and they are due.
-    pub(super) fn survey(&mut self, has_limits: bool, now: Mono) -> Vec<(u64, BrokerId, ScriptCall)> {
+    pub(super) fn survey(&mut self, has_limits: bool, now: Mono) -> Vec<(u64, BrokerId, Command)> {
         if !has_limits {
             self.views = Views::default();
         }

@@ -9,7 +9,8 @@ use core::time::Duration;
 
 use super::Source;
 use super::io::{Io, Tag};
-use super::script::{ScriptCall, word};
+use super::script::word;
+use crate::command::Command;
 use crate::id::BrokerId;
 use crate::key::{self, Key};
 use crate::script::Lua;
@@ -119,7 +120,7 @@ impl Presence {
             for broker in &self.brokers {
                 *due = io.now.mono + TRACKING[0];
                 let args = [word("on"), word(TRACKING[1].as_millis())];
-                io.send(*broker, Lua::Expiring.cached_call(core::slice::from_ref(key), args), Tag::None);
+                io.send(*broker, Lua::Expiring.call(core::slice::from_ref(key), args), Tag::None);
             }
         }
     }
@@ -129,7 +130,7 @@ impl Presence {
         if self.throttling.update(is_reached, io.now.mono) {
             let args = [word(format!("{} {}", source.topic(), source.group())), word(THROTTLED[1].as_millis())];
             for broker in &self.brokers {
-                io.send(*broker, Lua::Expiring.cached_call(&[key::THROTTLED.into()], args.clone()), Tag::None);
+                io.send(*broker, Lua::Expiring.call(&[key::THROTTLED.into()], args.clone()), Tag::None);
             }
         }
     }
@@ -141,8 +142,8 @@ impl Presence {
         self.members.clear();
     }
 
-    fn call(&self, lifetime: Duration) -> ScriptCall {
+    fn call(&self, lifetime: Duration) -> Command {
         let args = self.members.iter().flat_map(|member| [word(member), word(lifetime.as_millis())]);
-        Lua::Expiring.cached_call(&[key::CONTROLS.into()], args)
+        Lua::Expiring.call(&[key::CONTROLS.into()], args)
     }
 }

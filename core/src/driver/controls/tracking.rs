@@ -13,7 +13,8 @@ use bytes::Bytes;
 
 use super::Source;
 use super::io::{Io, Tag};
-use super::script::{Fault, Response, ScriptCall, numbers, word};
+use super::script::{Fault, Response, numbers, word};
+use crate::command::Command;
 use crate::diagnostic::Diagnostic;
 use crate::id::{BrokerId, DeliveryId};
 use crate::key;
@@ -84,7 +85,7 @@ pub(super) fn write(records: &[Record], tag: Tag, io: &mut Io<'_>) -> Option<Bro
 }
 
 /// The call that stores records of one subscription, which are all running or all final. `None` if there are none.
-pub(super) fn write_call(records: &[Record], io: &Io<'_>) -> Option<ScriptCall> {
+pub(super) fn write_call(records: &[Record], io: &Io<'_>) -> Option<Command> {
     let Record { source, state, .. } = records.first()?;
     let mut keys = alloc::vec![key::cancel_marks(source.topic())];
     keys.extend(records.iter().map(|record| key::job(source.topic(), record.id)));
@@ -105,7 +106,7 @@ pub(super) fn write_call(records: &[Record], io: &Io<'_>) -> Option<ScriptCall> 
     });
     let sent = io.engine.fleet_time(io.now.mono);
     let args = [word(source.group()), word(sent.ceiling()), word(io.brokers.len()), word(sent)];
-    Some(Lua::Track.cached_call(&keys, args.into_iter().chain(jobs)))
+    Some(Lua::Track.call(&keys, args.into_iter().chain(jobs)))
 }
 
 /// Asks a second broker for the cancel marks of `records`, because a failover can lose those of their own. Returns whether
@@ -126,7 +127,7 @@ pub(super) fn ask_for_marks(records: &[Record], tag: impl FnOnce() -> Tag, io: &
 pub(super) fn mark_queries<'a>(
     source: &Source,
     deliveries: impl Iterator<Item = &'a Delivery>,
-) -> Vec<(BrokerId, Vec<DeliveryId>, ScriptCall)> {
+) -> Vec<(BrokerId, Vec<DeliveryId>, Command)> {
     let mut by_broker: BTreeMap<BrokerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
     for (delivery, job) in deliveries.filter_map(|delivery| Some((delivery, source.tracked(delivery)?))) {
         by_broker.entry(delivery.broker).or_default().extend([(delivery.delivery, job)]);
@@ -140,10 +141,10 @@ pub(in crate::driver) fn find_cancelled(
     topic: &str,
     group: &str,
     jobs: impl Iterator<Item = (MessageId, Run)>,
-) -> ScriptCall {
+) -> Command {
     let mut list = String::new();
     jobs.for_each(|(id, run)| _ = write!(list, "{id} {run} "));
-    Lua::Marked.cached_call(&[key::cancel_marks(topic)], [word(group), list.into()])
+    Lua::Marked.call(&[key::cancel_marks(topic)], [word(group), list.into()])
 }
 
 /// The positions of the cancelled jobs, from the reply to a write or to [`find_cancelled`].

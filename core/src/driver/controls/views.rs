@@ -9,7 +9,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::script::{Response, ScriptCall, word};
+use super::script::{Response, word};
+use crate::command::Command;
 use crate::id::BrokerId;
 use crate::key;
 use crate::script::Lua;
@@ -40,17 +41,15 @@ impl Views {
     }
 
     /// Returns the calls that are due, each with its store.
-    pub(super) fn survey(&mut self, stores: &[(u64, BrokerId)], now: Mono) -> Vec<(u64, BrokerId, ScriptCall)> {
+    pub(super) fn survey(&mut self, stores: &[(u64, BrokerId)], now: Mono) -> Vec<(u64, BrokerId, Command)> {
         if now < self.survey_at {
             return Vec::new();
         }
         self.survey_at = now + PERIOD;
         self.retain(|_, store| stores.iter().any(|(ready, _)| *ready == store));
         let name = format!("{} {:x}", stores.len(), stores.iter().fold(0, |hash, (store, _)| hash ^ store));
-        let call = || {
-            Lua::Views
-                .cached_call(&[key::VIEWS.into(), key::CONTROLS.into()], [word(&name), word(LIFETIME.as_millis())])
-        };
+        let call =
+            || Lua::Views.call(&[key::VIEWS.into(), key::CONTROLS.into()], [word(&name), word(LIFETIME.as_millis())]);
         let due = stores.iter().filter(|(store, _)| self.awaited.insert(*store));
         due.map(|(store, broker)| (*store, *broker, call())).collect()
     }

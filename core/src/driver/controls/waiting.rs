@@ -99,7 +99,7 @@ pub(super) fn set_counted<'a>(
             [if is_retry { key::retry_stream(topic, partition, group) } else { key::partition(topic, partition) }];
         for counts in counts.chunks(2 * BATCH) {
             let args = [word(group), word(&source.consumer)].into_iter().chain(counts.iter().cloned());
-            io.send(broker, Lua::CountWaiting.cached_call(&stream, args), tag());
+            io.send(broker, Lua::CountWaiting.call(&stream, args), tag());
             calls += 1;
         }
     }

@@ -443,7 +443,7 @@ impl Front {
             self.metrics.finish(started, result.is_ok(), now.mono);
             self.completions.push(ticket, Completion::Op(result));
         } else if let Some(gates) = self.gates.as_mut().filter(|gates| gates.awaits(op)) {
-            gates.on_done(engine, now, op, result);
+            gates.on_done(engine, op, result);
         } else {
             self.on_mark_reply(engine, now, op, &result);
             if let Some(isolation) = &mut self.isolation {

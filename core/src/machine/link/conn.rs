@@ -10,15 +10,16 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::login::Login;
+use super::scripts::{ScriptCall, Scripts};
+use crate::command::Command;
 use crate::command::list::OnList;
-use crate::command::{By, Command, Eval};
 use crate::config::Timing;
 use crate::effect::{Lineage, Replica, Route};
 use crate::id::{BrokerId, SubId};
 use crate::namespace::Names;
 use crate::output::{Unready, UnreadyReason};
 use crate::reply::{Info, Reply};
-use crate::script::Script;
+use crate::script::{Lua, Script};
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
@@ -87,8 +88,8 @@ pub(crate) struct Conn {
     progress: Mono,
     /// A shortened deadline for the next reply, set when the connection is suspected to be dead.
     suspect_deadline: Option<Mono>,
-    /// The scripts whose text awaits its reply, as a bit set.
-    uploading: u64,
+    /// The scripts whose text awaits its reply.
+    uploading: Scripts,
 }
 
 /// What the handshake learned about the server.
@@ -142,14 +143,13 @@ struct Slot {
     block_ms: u32,
     /// How many more times a `CLIENT UNBLOCK` that misses this read is repeated.
     unblock_retries: u8,
-    /// The script and how it was sent, kept for resending after `NOSCRIPT`.
-    script: Option<(Arc<Eval>, By)>,
+    script: Option<ScriptCall>,
 }
 
 /// The details of the command that a reply belongs to.
 pub(crate) struct Matched {
     pub(crate) route: Route,
-    pub(crate) script: Option<(Arc<Eval>, By)>,
+    pub(super) script: Option<ScriptCall>,
     /// Where the reply has names that start with the namespace.
     pub(crate) names: Option<Names>,
     /// Whether the reply has a type that this command can return.
@@ -176,18 +176,17 @@ impl Conn {
             stage: DialStage::Connecting,
             progress: now,
             suspect_deadline: None,
-            uploading: 0,
+            uploading: Scripts::default(),
         }
     }
 
     /// Records a command about to be sent.
-    pub(crate) fn push(&mut self, command: &Command, route: Route, now: Mono) {
+    pub(super) fn push(&mut self, command: &Command, script: Option<ScriptCall>, route: Route, now: Mono) {
         if self.slots.is_empty() {
             self.progress = now;
         }
-        let script = if let Command::Eval(eval, by) = command { Some((eval.clone(), *by)) } else { None };
-        if let Some((eval, By::Text)) = &script {
-            self.uploading |= eval.script.bit();
+        if let Some(ScriptCall::Text(script)) = script {
+            self.uploading.set(script, true);
         }
         let block_ms = command.block_ms().unwrap_or(0);
         let expect = Expect::of(command);
@@ -195,8 +194,8 @@ impl Conn {
     }
 
     /// Whether an unanswered command has the script's text, so that the server will have cached it for the next command.
-    pub(super) fn is_uploading(&self, eval: &Eval) -> bool {
-        self.uploading & eval.script.bit() != 0
+    pub(super) fn is_uploading(&self, script: Lua) -> bool {
+        self.uploading.contains(script)
     }
 
     /// Allows `retries` for the unanswered blocking read. A later read does not inherit them.
@@ -253,8 +252,8 @@ impl Conn {
     pub(crate) fn pop(&mut self, reply: &Reply, now: Mono) -> Option<Matched> {
         let slot = self.slots.pop_front()?;
         self.answered += 1;
-        if let Some((eval, By::Text)) = &slot.script {
-            self.uploading &= !eval.script.bit();
+        if let Some(ScriptCall::Text(script)) = slot.script {
+            self.uploading.set(script, false);
         }
         // A reply proves that the command was written, even if the driver has not reported that yet.
         self.accepted = self.accepted.max(self.answered);
@@ -556,7 +555,7 @@ mod tests {
     fn commands_beyond_the_watermark_count_as_unsent() {
         let mut conn = conn();
         for _ in 0..4 {
-            conn.push(&Command::Ping, Route::Announcer, Mono(1));
+            conn.push(&Command::Ping, None, Route::Announcer, Mono(1));
         }
         conn.accept(2, &Timing::default(), Mono(0));
         assert!(conn.pop(&pong(), Mono(2)).is_some());
@@ -567,17 +566,17 @@ mod tests {
     #[test]
     fn the_watermark_never_passes_the_emitted_commands() {
         let mut conn = conn();
-        conn.push(&Command::Ping, Route::Announcer, Mono(1));
+        conn.push(&Command::Ping, None, Route::Announcer, Mono(1));
         conn.accept(u64::MAX, &Timing::default(), Mono(0));
-        conn.push(&Command::Ping, Route::Announcer, Mono(1));
+        conn.push(&Command::Ping, None, Route::Announcer, Mono(1));
         assert_eq!(conn.drain().map(|(_, sent)| sent).collect::<Vec<_>>(), [true, false]);
     }
 
     #[test]
     fn replies_match_commands_in_order() {
         let mut conn = conn();
-        conn.push(&Command::Ping, Route::Announcer, Mono(1));
-        conn.push(&Command::Ping, Route::Own(Own::Ping), Mono(1));
+        conn.push(&Command::Ping, None, Route::Announcer, Mono(1));
+        conn.push(&Command::Ping, None, Route::Own(Own::Ping), Mono(1));
         assert_eq!(conn.pop(&pong(), Mono(2)).map(|m| m.route), Some(Route::Announcer));
         assert_eq!(conn.pop(&pong(), Mono(2)).map(|m| m.route), Some(Route::Own(Own::Ping)));
         assert!(conn.pop(&pong(), Mono(2)).is_none());
@@ -588,7 +587,7 @@ mod tests {
         let timer = Timers::<ConnId>::new().register(ConnId::from_parts(0, 0));
         let mut conn = Conn::new(BrokerId::from_parts(0, 0), Role::Command, timer, Mono(0));
         conn.enter(Phase::ExpectHello, Mono(1));
-        conn.push(&Command::Ping, Route::Own(Own::Ping), Mono(1));
+        conn.push(&Command::Ping, None, Route::Own(Own::Ping), Mono(1));
         assert!(conn.pop(&pong(), Mono(1_900_000)).is_some());
         assert_eq!(conn.deadline(&Timing::default()), Mono(2_000_000));
     }
@@ -598,7 +597,7 @@ mod tests {
         let timing = Timing::default();
         let mut conn = conn();
         assert!(!conn.suspect_dead(Mono(5), Mono(10)), "nothing was asked");
-        conn.push(&Command::Ping, Route::Announcer, Mono(7));
+        conn.push(&Command::Ping, None, Route::Announcer, Mono(7));
         assert!(!conn.suspect_dead(Mono(7), Mono(10)), "it was asked no earlier");
         assert_eq!(conn.deadline(&timing), Mono(7) + timing.response);
         assert!(conn.suspect_dead(Mono(8), Mono(10)));
@@ -611,7 +610,7 @@ mod tests {
     #[test]
     fn a_reply_of_the_wrong_type_is_flagged() {
         let mut conn = conn();
-        conn.push(&Command::ClientId, Route::Announcer, Mono(1));
+        conn.push(&Command::ClientId, None, Route::Announcer, Mono(1));
         assert!(!conn.pop(&pong(), Mono(2)).unwrap().fits);
     }
 

@@ -255,7 +255,7 @@ impl Links {
         let broker = conn.broker;
         let Some(link) = self.links.get_mut(broker) else { return };
         if link.facts.run_id != facts.run_id || facts.run_id.is_empty() {
-            link.loaded = 0;
+            link.loaded = super::Scripts::default();
         }
         if let Some(warning) = admission::store_replaced(&link.endpoint, &link.facts.store, &facts.store) {
             cx.report(warning);

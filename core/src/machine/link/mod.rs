@@ -21,6 +21,7 @@ mod keepalive;
 mod login;
 mod losing;
 mod replies;
+mod scripts;
 mod succession;
 #[cfg(test)]
 mod tests;
@@ -40,8 +41,9 @@ pub(crate) use conn::DialStage;
 pub(crate) use handshake::client_name;
 
 use self::conn::{Conn, Facts, Phase, Role, risks};
+use self::scripts::{ScriptCall, Scripts};
 use crate::access::Access;
-use crate::command::{By, Command};
+use crate::command::Command;
 use crate::config::Endpoint;
 use crate::effect::{Cx, Effect, Own, Route, Timer};
 use crate::id::{BrokerId, ConnId, Slab, SubId, Table};
@@ -96,8 +98,8 @@ struct Link {
     clock: clock::ServerClock,
     /// The last warning reported for each of the server's [`risks`].
     reported_risks: [Option<String>; 2],
-    /// A bit set of the scripts that this server process is assumed to have cached.
-    loaded: u64,
+    /// The scripts that this server process is assumed to have cached.
+    loaded: Scripts,
     /// The deadline of the pending identity check.
     identity_deadline: Option<Mono>,
     /// When a dial last skipped the backoff.
@@ -192,7 +194,7 @@ impl Links {
             facts: Facts::default(),
             clock: clock::ServerClock::default(),
             reported_risks: [None, None],
-            loaded: 0,
+            loaded: Scripts::default(),
             identity_deadline: None,
             last_early_dial: None,
             full: false,
@@ -513,21 +515,17 @@ impl Links {
 
     fn emit(&mut self, id: ConnId, mut command: Command, route: Route, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
-        // Send the script as text unless the server is known to have it. `EVAL` also caches it.
-        if let Command::Eval(eval, by) = &mut command
-            && self.links.get(conn.broker).is_none_or(|link| link.loaded & eval.script.bit() == 0)
-            && !conn.is_uploading(eval)
-        {
-            *by = By::Text;
-        }
+        let script = ScriptCall::prepare(&mut command, |script| {
+            conn.is_uploading(script) || self.links.get(conn.broker).is_some_and(|link| link.loaded.contains(script))
+        });
         if let Command::Add(add) = &mut command
             && let Some(link) = self.links.get_mut(conn.broker)
         {
             link.clock.stamp(add, cx.now.mono);
         }
         let first = conn.unanswered() == 0;
-        conn.push(&command, route, cx.now.mono);
-        // After the push, so that a script that is sent again after `NOSCRIPT` is not prefixed twice.
+        conn.push(&command, script, route, cx.now.mono);
+        // After `prepare`, so that a script that is sent again after `NOSCRIPT` is not prefixed twice.
         if let Some(namespace) = &mut self.namespace
             && !matches!(route, Route::Roster(_) | Route::Admission(_) | Route::Own(Own::Visit))
         {

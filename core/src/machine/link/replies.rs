@@ -1,17 +1,15 @@
 //! Matches each reply with its command and passes it to the command's owner.
 
 use alloc::string::ToString;
-use alloc::sync::Arc;
 
 use super::conn::{Conn, Matched, Role};
 use super::{Links, stale};
-use crate::command::{By, Command, Eval};
 use crate::effect::{Answered, Cx, Effect, Route};
 use crate::id::{BrokerId, ConnId, SubId};
 use crate::mutant::Mutant;
 use crate::output::UnreadyReason;
 use crate::reply::{ErrorClass, Reply};
-use crate::script::Script;
+use crate::script::Lua;
 
 impl Links {
     /// Returns the reply with its route, unless the connection consumes or discards it.
@@ -64,17 +62,15 @@ impl Links {
         cx: &mut Cx<'_>,
     ) -> Option<Answered> {
         match (&matched.script, matched.route) {
-            (Some((eval, _)), _) if eval.script == Script::Ensure => {
-                self.note_registration(broker, &reply, cx.now.mono)
-            }
+            (Some(call), _) if call.script() == Lua::Ensure => self.note_registration(broker, &reply, cx.now.mono),
             (None, Route::Op(_)) => self.note_entry(id, &reply, cx),
             _ => {}
         }
-        if let Some((eval, by)) = matched.script
-            && self.note_script(id, broker, &eval, by, &reply)
+        if let Some(call) = matched.script
+            && let Some(link) = self.links.get_mut(broker)
+            && let Some(command) = link.loaded.on_reply(call, &reply)
         {
             cx.stats.noscript += 1;
-            let command = Command::Eval(eval, By::Text);
             // On this connection the script would have to wait behind a blocked read.
             let has_read = |conn: &Conn| conn.role != Role::Command && conn.unanswered() > 0;
             // A replicated send must stay on the connection of its `WAIT`.
@@ -94,22 +90,5 @@ impl Links {
         self.update_capacity(broker, cx);
         let has_owner = !matches!(matched.route, Route::Own(_) | Route::Discard);
         has_owner.then_some(Answered { broker, route: matched.route, reply })
-    }
-
-    /// Tracks which scripts the server has cached. Returns whether this script must be resent as text.
-    fn note_script(&mut self, _: ConnId, broker: BrokerId, eval: &Arc<Eval>, by: By, reply: &Reply) -> bool {
-        let Some(link) = self.links.get_mut(broker) else { return false };
-        match reply {
-            Reply::Error(error) if error.class() == ErrorClass::NoScript => {
-                // `SCRIPT FLUSH` removes all scripts, so assume that none is left.
-                link.loaded = 0;
-                by == By::Sha1
-            }
-            Reply::Error(_) => false,
-            _ => {
-                link.loaded |= eval.script.bit();
-                false
-            }
-        }
     }
 }

@@ -30,9 +30,9 @@ pub(super) async fn copy_marks(source: &Broker, targets: &Targets, sets: &[Key])
                 .copied()
                 .flatten()
                 .flat_map(|(mark, expiry)| [word(mark), word(expiry.saturating_sub(now_ms).max(1))]);
-            let call = Lua::Expiring.cached_call(from_ref(set), args);
+            let call = Lua::Expiring.call(from_ref(set), args);
             for target in targets.iter() {
-                target.broker.read(call.command(false), parse::any).await?;
+                target.broker.read(call.clone(), parse::any).await?;
             }
         }
     }

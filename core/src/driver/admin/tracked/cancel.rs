@@ -109,10 +109,10 @@ impl Admin {
         let lifetime = word(MARK_MS.saturating_add(open.longest_wait_ms));
         let args = runs.chain(scoped).chain([mark.clone()]).flat_map(|member| [member.into(), lifetime.clone()]);
         let (call, removes) =
-            (&Lua::Expiring.cached_call(&[key::cancel_marks(topic)], args), open.is_scheduled && group.is_none());
+            (&Lua::Expiring.call(&[key::cancel_marks(topic)], args), open.is_scheduled && group.is_none());
         let locks = &open.locks;
         let cancel = |broker: Broker| async move {
-            broker.read(call.command(false), parse::any).await?;
+            broker.read(call.clone(), parse::any).await?;
             if !locks.is_empty() {
                 broker.read(Lua::Unlock.call(locks, []), parse::any).await?;
             }
@@ -122,7 +122,7 @@ impl Admin {
         let mut covered = scope.require_all();
         // A consumer asks two brokers for marks, so one failover loses none.
         if scope.await_failovers(2).await? {
-            let mark = |broker: Broker| async move { broker.read(call.command(false), parse::any).await };
+            let mark = |broker: Broker| async move { broker.read(call.clone(), parse::any).await };
             scope = self.scope(Access::Change).await?;
             scope.each(mark).await?;
             covered = covered.and(scope.require_all());
@@ -151,8 +151,8 @@ impl Admin {
         self.client.report(Diagnostic::warning("cancel_untracked", message).with_remedy(remedy));
         let exists = tracking == Tracking::Off || scope.groups_or(None, topic, id).await?.contains(group);
         if exists {
-            let call = &Lua::Expiring.cached_call(&[key::tracking(topic, group)], [word("off"), word(MARK_MS)]);
-            scope.each(|broker| async move { broker.read(call.command(false), parse::any).await }).await?;
+            let call = &Lua::Expiring.call(&[key::tracking(topic, group)], [word("off"), word(MARK_MS)]);
+            scope.each(|broker| async move { broker.read(call.clone(), parse::any).await }).await?;
         }
         Ok(exists)
     }

@@ -6,13 +6,12 @@ use bytes::Bytes;
 
 use super::life_cycle::{Dedupe, Evidence, Place, Record, Unsettled};
 use super::tracking::Tracking;
-use crate::driver::admin::scope::refusal;
 use crate::driver::admin::{Broker, Scope, parse, word};
 use crate::driver::client::Error;
-use crate::driver::controls::{ScriptCall, cancelled_positions, find_cancelled};
+use crate::driver::controls::{cancelled_positions, find_cancelled};
 use crate::key;
 use crate::name::MessageId;
-use crate::reply::{ErrorClass, Reply, View};
+use crate::reply::{Reply, View};
 use crate::script::Lua;
 use crate::topic::run::{Run, is_reusable};
 
@@ -72,7 +71,9 @@ impl Scope {
         if evidence.has_mark {
             let runs: Vec<Run> = evidence.runs().into_iter().collect();
             let call = &find_cancelled(job.topic, job.group, runs.iter().map(|run| (job.id, *run)));
-            let ask = |broker: Broker| async move { broker.call(call, |reply| Some(cancelled_positions(reply))).await };
+            let ask = |broker: Broker| async move {
+                broker.read(call.clone(), |reply| Some(cancelled_positions(reply))).await
+            };
             evidence.cancelled.extend(self.each(ask).await?.into_iter().flatten().filter_map(|at| runs.get(at)));
         }
         Ok(())
@@ -97,19 +98,11 @@ impl Broker {
             let args =
                 [word(job.topic), word(job.group), word(job.id), horizon.clone(), word(step), position, word(backlog)];
             let found;
-            (cursor, found) = self.call(&Lua::FindJob.cached_call(&keys, args), page).await?;
+            (cursor, found) = self.read(Lua::FindJob.call(&keys, args), page).await?;
             evidence.records.clear();
             evidence.merge(found);
         }
         Ok(evidence)
-    }
-
-    /// Runs a script that is polled, and so is worth sending by its digest.
-    async fn call<T>(&self, call: &ScriptCall, parse: impl Fn(&Reply) -> Option<T>) -> Result<T, Error> {
-        match self.read(call.command(true), &parse).await {
-            Err(error) if refusal(&error) == Some(ErrorClass::NoScript) => self.read(call.command(false), parse).await,
-            result => result,
-        }
     }
 }
 

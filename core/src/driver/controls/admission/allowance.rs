@@ -12,10 +12,11 @@ use bytes::Bytes;
 
 use super::super::limit::{Bound, Measure};
 use super::super::pair::{Pair, RecordBrokers};
-use super::super::script::{Fault, Response, ScriptCall};
+use super::super::script::{Fault, Response};
 use super::limits::{BoundId, RETRY};
 use super::permits::{Permit, Permits};
 use super::tokens::Tokens;
+use crate::command::Command;
 use crate::diagnostic::Diagnostic;
 use crate::id::BrokerId;
 use crate::key::{self, Key};
@@ -42,7 +43,7 @@ pub(in crate::driver::controls) struct Context<'a> {
 
 pub(in crate::driver::controls) enum Output {
     /// Without a tag, the reply is not needed.
-    Call(BrokerId, ScriptCall, Option<CallTag>),
+    Call(BrokerId, Command, Option<CallTag>),
     Warning(Diagnostic),
     /// The messages that have permits of this allowance and limit must stop.
     PermitsLost(AllowanceId, String),

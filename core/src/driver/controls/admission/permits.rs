@@ -6,8 +6,9 @@
 use alloc::sync::Arc;
 use core::time::Duration;
 
-use super::super::script::{Response, ScriptCall, numbers, word};
+use super::super::script::{Response, numbers, word};
 use super::allowance::{AllowanceId, Context, Grant};
+use crate::command::Command;
 use crate::key::Key;
 use crate::script::Lua;
 use crate::time::Mono;
@@ -171,10 +172,9 @@ impl Permits {
     }
 
     /// The call with this `number`, which states the held permits and asks for one more for each of `queues`.
-    pub(super) fn call(&self, key: &Key, (holder, number): (&str, u64), queues: &[u64]) -> ScriptCall {
+    pub(super) fn call(&self, key: &Key, (holder, number): (&str, u64), queues: &[u64]) -> Command {
         let numbers = [number, self.held as u64, queues.len() as u64, self.limit as u64, LEASE.as_millis() as u64];
         let queue = self.id.tenant.and(queues.first()).map(word);
-        Lua::Permits
-            .cached_call(core::slice::from_ref(key), [word(holder)].into_iter().chain(numbers.map(word)).chain(queue))
+        Lua::Permits.call(core::slice::from_ref(key), [word(holder)].into_iter().chain(numbers.map(word)).chain(queue))
     }
 }

@@ -7,8 +7,9 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::super::limit::Rate;
-use super::super::script::{ScriptCall, numbers, word};
+use super::super::script::{numbers, word};
 use super::allowance::{Context, Grant, Output};
+use crate::command::Command;
 use crate::id::BrokerId;
 use crate::key::Key;
 use crate::reply::Reply;
@@ -86,12 +87,11 @@ impl Tokens {
     }
 
     /// Asks the first or a later record broker for `spare` tokens, and for one for a message of each of `queues`.
-    pub(super) fn call(&self, key: &Key, queues: &[u64], spare: usize, is_later: bool) -> ScriptCall {
+    pub(super) fn call(&self, key: &Key, queues: &[u64], spare: usize, is_later: bool) -> Command {
         let places = if self.is_of_tenant { 0 } else { self.places(queues.len()) };
         let [early, line] = [EARLY[usize::from(is_later)], LINE].map(|time| word(time.as_micros()));
         let args = [self.interval(), word(queues.len()), early, word(places), line, word(spare)];
-        Lua::Tokens
-            .cached_call(from_ref(key), args.into_iter().chain(queues.iter().filter(|_| self.is_of_tenant).map(word)))
+        Lua::Tokens.call(from_ref(key), args.into_iter().chain(queues.iter().filter(|_| self.is_of_tenant).map(word)))
     }
 
     pub(super) fn parse(reply: &Reply) -> Option<Grant> {
@@ -132,7 +132,7 @@ impl Tokens {
     fn refund(&self, key: &Key, (broker, receipt): (BrokerId, Bytes), unused: usize, cx: &mut Context<'_>) {
         cx.outputs.push(Output::Call(
             broker,
-            Lua::Refund.cached_call(from_ref(key), [receipt, self.interval(), word(unused)]),
+            Lua::Refund.call(from_ref(key), [receipt, self.interval(), word(unused)]),
             None,
         ));
     }

@@ -158,7 +158,7 @@ impl<'a> Scheduler<'a> {
             let [claim, record] = [CLAIM, RECORD].map(|time| time.as_millis() as u64);
             let args = [last, next, if has_claim { tick } else { 0 }, self.id, claim, record, sent].map(word);
             let args = args.into_iter().chain([self.job.schedule.identity().into()]);
-            let call = Lua::Recur.cached_call(&keys, [word(&self.member)].into_iter().chain(args));
+            let call = Lua::Recur.call(&keys, [word(&self.member)].into_iter().chain(args));
             let request = |ticket| message::Message::Control(Request::Script(broker, call, ticket).into());
             let Ok(Completion::Script(result)) = self.client().inbox().push_with_ticket(request).await else {
                 return Err(Stopped);

@@ -21,7 +21,6 @@ use super::super::streams::partition_of;
 use super::super::suspects::Holder;
 use super::super::wake::Role;
 use super::super::{Consumer, Deliveries, Task};
-use crate::command::Command;
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, TopicTag};
 use crate::key;
@@ -67,7 +66,6 @@ pub(in crate::machine::consumer) struct Takes {
     last_stream: u16,
     /// The virtual time of the broker's next turn. Each entry advances it by the inverse of the number of tenants there.
     turn: u64,
-    has_script: bool,
     quiet_until: Mono,
 }
 
@@ -82,7 +80,6 @@ impl Takes {
     }
 
     pub(in crate::machine::consumer) fn on_broker_unready(&mut self) {
-        self.has_script = false;
         self.resumed.clear();
     }
 
@@ -240,13 +237,10 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let streams = count.map(|_| reader.streams_to_visit(self.spec.order, cx.now.mono)).unwrap_or_default();
         let (takes, topic, most) = (&mut reader.takes, self.spec.topic.name(), count.unwrap_or(0));
-        let script =
-            if takes.has_script { ["EVALSHA", Lua::TakeTurns.sha1()] } else { ["EVAL", Lua::TakeTurns.text()] };
         let keys = [key::tenants(topic, &self.spec.group), key::partition(topic, 0)];
         let (rule, shared) = (tenancy.rule(self.spec.order), if reader.exclusive { 0 } else { reader.streams.len() });
-        let fixed = ["2", keys[0].as_str(), keys[1].as_str(), topic, &self.spec.group, &self.name, &rule];
-        let fixed = script.into_iter().chain(fixed).chain([&*tenancy.limits]);
-        let mut words: Vec<Bytes> = fixed.map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+        let fixed = [topic, &self.spec.group, &self.name, &rule, &tenancy.limits];
+        let mut words = Vec::from(fixed.map(|word| Bytes::copy_from_slice(word.as_bytes())));
         words.extend(
             [shared.to_string(), most.to_string(), each.to_string(), streams, reader.outbox.put_backs.send()]
                 .map(Bytes::from),
@@ -259,7 +253,7 @@ impl Consumer {
         takes.interrupted.clear();
         takes.outstanding = Some(most);
         self.credit.reserve(most);
-        self.command(at, Command::Raw(words.into()), TopicTag::Take { visits: count.is_some() }, cx);
+        self.command(at, Lua::TakeTurns.call(&keys, words), TopicTag::Take { visits: count.is_some() }, cx);
     }
 
     pub(in crate::machine::consumer) fn on_taken(
@@ -272,7 +266,6 @@ impl Consumer {
     ) {
         let Some(taken) = Taken::parse(reply) else { return self.on_take_refused(at, reply, deliveries, cx) };
         let (Some(asked), Some(reader)) = (self.end_take(at), self.readers.get_mut(at)) else { return };
-        reader.takes.has_script = true;
         for wait in reader.outbox.put_backs.confirm().into_iter().filter(|wait| !wait.is_zero() && *wait <= OWN_WAIT) {
             self.plan_take(at, wait, cx);
         }
@@ -347,9 +340,7 @@ impl Consumer {
         // The script may have failed after it took entries.
         self.on_take_orphan(at);
         let Some(reader) = self.readers.get_mut(at) else { return };
-        let had_script = mem::take(&mut reader.takes.has_script);
         match reply {
-            Reply::Error(error) if error.class() == ErrorClass::NoScript && had_script => {}
             // The entries stay pending, and other consumers claim them.
             _ if self.stop.is_some() => reader.outbox.put_backs.clear(),
             Reply::Error(error) if error.class() == ErrorClass::NoGroup => self.rejoin(at, deliveries, cx),

@@ -355,7 +355,7 @@ pub enum Word {
     Script(Script),
     /// A handshake command that carries credentials.
     Auth,
-    /// Any other command, by name.
+    /// Any other command, or a script of Flota's that is no [`Script`], by name.
     Other(&'static str),
 }
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use flota_core::announce::{Address, Announcement, Guid, Host as AddressHost, Interval, Status, Transport};
 use flota_core::mutant::Mutant;
-use flota_core::script::Script;
+use flota_core::script::{Lua, Script};
 
 use super::app;
 use super::failover::Peer;
@@ -670,39 +670,17 @@ fn is_oom(items: &[Value]) -> bool {
     matches!(items, [Value::Bulk(word)] if word.as_ref() == b"oom")
 }
 
-/// Whether a command stores a scheduled message in a topic's bucket, which counts as a send.
-fn is_schedule(words: &[Bytes]) -> bool {
-    let (text, sha1) = (Script::Schedule.text(), Script::Schedule.sha1());
-    words.get(1).is_some_and(|script| script == text || script == sha1)
-}
-
-/// Whether a command is a producer's delayed push to a list queue. Consumers use the same script to delay messages that
-/// were already stored.
-fn is_push(words: &[Bytes]) -> bool {
-    let (text, sha1) = (Script::ListDelay.text(), Script::ListDelay.sha1());
-    let is_it = words.get(1).is_some_and(|script| script == text || script == sha1);
-    is_it && words.len() == 8 && words.get(6).is_some_and(|word| word.is_empty())
-}
-
 /// Classifies a command for the oracles.
 pub(crate) fn classify(words: &[Bytes]) -> Word {
     let Some(name) = words.first() else { return Word::Other("") };
     match name.as_ref() {
         b"XADD" => Word::Add(app::item_in(words)),
-        b"EVAL" | b"EVALSHA" if is_schedule(words) => Word::Add(app::item_in(words)),
-        b"EVAL" | b"EVALSHA" if is_push(words) => Word::Add(words.last().and_then(|body| app::item_pushed(body))),
         b"LPUSH" => Word::Add(words.last().and_then(|body| app::item_pushed(body))),
         b"XACK" => Word::Ack(u32::try_from(words.len().saturating_sub(3)).unwrap_or(u32::MAX)),
         b"XREADGROUP" => Word::ReadGroup,
         b"XREAD" => Word::Read,
-        b"EVALSHA" => words
-            .get(1)
-            .and_then(|sha| Script::ALL.into_iter().find(|script| script.sha1().as_bytes() == sha.as_ref()))
-            .map_or(Word::Other("EVALSHA"), Word::Script),
-        b"EVAL" => words
-            .get(1)
-            .and_then(|text| Script::ALL.into_iter().find(|script| script.text().as_bytes() == text.as_ref()))
-            .map_or(Word::Other("EVAL"), Word::Script),
+        b"EVALSHA" => classify_script(words).unwrap_or(Word::Other("EVALSHA")),
+        b"EVAL" => classify_script(words).unwrap_or(Word::Other("EVAL")),
         b"HELLO" if words.iter().any(|word| word.as_ref() == b"AUTH") => Word::Auth,
         b"AUTH" => Word::Auth,
         b"HELLO" => Word::Other("HELLO"),
@@ -720,11 +698,23 @@ pub(crate) fn classify(words: &[Bytes]) -> Word {
     }
 }
 
+/// Classifies a call of one of Flota's scripts. Storing a scheduled message counts as a send.
+fn classify_script(words: &[Bytes]) -> Option<Word> {
+    Some(match Lua::run_by(words)? {
+        Lua::Schedule => Word::Add(app::item_in(words)),
+        // Consumers use the same script to delay messages that were already stored.
+        Lua::ListDelay if words.len() == 8 && words[6].is_empty() => Word::Add(app::item_pushed(&words[7])),
+        row => {
+            Script::ALL.into_iter().find(|script| row == (*script).into()).map_or(Word::Other(row.name()), Word::Script)
+        }
+    })
+}
+
 /// The name of a command or of its script, for a report.
 fn name_of(words: &[Bytes]) -> String {
-    match classify(words) {
-        Word::Script(script) => format!("script {script:?}"),
-        _ => words.first().map(|name| String::from_utf8_lossy(name).into_owned()).unwrap_or_default(),
+    match Lua::run_by(words) {
+        Some(script) => format!("script {script:?}"),
+        None => words.first().map(|name| String::from_utf8_lossy(name).into_owned()).unwrap_or_default(),
     }
 }
 

@@ -17,7 +17,7 @@ use flota_core::id::{BrokerId, ConnId, DeliveryId, Id, ListenerId, OpId, SubId};
 use flota_core::list::OnList;
 use flota_core::output::{Closed, ClosedReason, Output};
 use flota_core::rng::Seed;
-use flota_core::script::Script;
+use flota_core::script::{Lua, Script};
 use flota_core::time::Now;
 use flota_core::topic::TopicSpec;
 
@@ -543,6 +543,6 @@ fn word(command: &Command) -> Word {
         Command::ReadStore => Word::Other("GET"),
         Command::Consumers(..) => Word::Other("XINFO"),
         Command::Raw(words) if words.first().is_some_and(|word| word == "EXISTS") => Word::Other("EXISTS"),
-        Command::Raw(_) => Word::Other("other"),
+        Command::Raw(words) => Word::Other(Lua::run_by(words).map_or("other", Lua::name)),
     }
 }

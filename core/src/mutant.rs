@@ -13,7 +13,7 @@ use core::str::FromStr;
 use crate::script::Script;
 
 macro_rules! mutants {
-    ($($variant:ident, $name:literal, [$($invariant:literal),+], $what:literal;)* @controls $($control:ident, $label:literal, $bug:literal;)*) => {
+    ($($variant:ident $(in $part:ident)?, $name:literal, [$($invariant:literal),+], $what:literal;)* @controls $($control:ident, $label:literal, $bug:literal;)*) => {
         /// A deliberate bug that can be enabled in an engine.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Mutant {
@@ -53,6 +53,13 @@ macro_rules! mutants {
                 match self {
                     $(Self::$variant => $what,)*
                     $(Self::$control => $bug,)*
+                }
+            }
+
+            const fn part(self) -> Option<Part> {
+                match self {
+                    $($(Self::$variant => Some(Part::$part),)?)*
+                    _ => None,
                 }
             }
         }
@@ -175,27 +182,27 @@ mutants! {
     NameWithPending, "name-with-pending", [36, 1, 19], "the script deletes a consumer that has pending entries";
     TrimAll, "trim-all", [47, 1], "the script trims all entries, including unacknowledged ones";
     // ---- leases: the member ----
-    BeliefTooLong, "belief-too-long", [24, 23], "a member counts the lease TTL from the reply instead of the request";
-    BeliefByTimer, "belief-by-timer", [23, 24], "a member treats a lease as valid until its timer fires, however late";
-    NewestUntold, "newest-untold", [23], "a member does not send the newest token that it has seen";
-    ReleaseBelieved, "release-believed", [23], "a member treats a released partition as its own until the reply arrives";
-    SameAfterLapse, "same-after-lapse", [49], "after its lease expires, a member still claims to match the server's generation";
-    SequenceRestarts, "sequence-restarts", [49], "a member restarts its tick sequence on each connection";
-    SurplusKept, "surplus-kept", [49], "a member keeps more partitions than its share";
-    DeafStays, "deaf-stays", [49], "a member whose reads have stopped keeps its membership";
-    HoldingsForgotten, "holdings-forgotten", [50], "a member gives up its partitions when it loses its connection";
-    ReleaseBeforeDrain, "release-before-drain", [51], "a partition is released while its messages are in flight";
+    BeliefTooLong in Lease, "belief-too-long", [24, 23], "a member counts the lease TTL from the reply instead of the request";
+    BeliefByTimer in Lease, "belief-by-timer", [23, 24], "a member treats a lease as valid until its timer fires, however late";
+    NewestUntold in Lease, "newest-untold", [23], "a member does not send the newest token that it has seen";
+    ReleaseBelieved in Lease, "release-believed", [23], "a member treats a released partition as its own until the reply arrives";
+    SameAfterLapse in Lease, "same-after-lapse", [49], "after its lease expires, a member still claims to match the server's generation";
+    SequenceRestarts in Lease, "sequence-restarts", [49], "a member restarts its tick sequence on each connection";
+    SurplusKept in Lease, "surplus-kept", [49], "a member keeps more partitions than its share";
+    DeafStays in Lease, "deaf-stays", [49], "a member whose reads have stopped keeps its membership";
+    HoldingsForgotten in Lease, "holdings-forgotten", [50], "a member gives up its partitions when it loses its connection";
+    ReleaseBeforeDrain in Lease, "release-before-drain", [51], "a partition is released while its messages are in flight";
     // ---- leases: the script ----
-    SequenceUnchecked, "sequence-unchecked", [23], "the script executes a tick that arrives after a newer one";
-    GraceIgnored, "grace-ignored", [23], "after a restart, the script grants partitions without a grace period";
-    LossUnnoticed, "loss-unnoticed", [23], "the script does not notice that one of its keys is gone";
-    ShareUnasked, "share-unasked", [23], "the script grants a partition that another member owns";
-    StepUnnoticed, "step-unnoticed", [49], "the script does not notice that the server's clock went back";
-    ShareRoundedUp, "share-rounded-up", [49], "the script rounds each share up";
-    LateKept, "late-kept", [49], "the script never removes expired members";
-    TokenCounts, "token-counts", [46], "a token is the server's last token plus one";
-    TokenByClock, "token-by-clock", [46], "a token is the server's time";
-    PlaceByTime, "place-by-time", [50], "members are ordered by the time of their last full tick";
+    SequenceUnchecked in Lease, "sequence-unchecked", [23], "the script executes a tick that arrives after a newer one";
+    GraceIgnored in Lease, "grace-ignored", [23], "after a restart, the script grants partitions without a grace period";
+    LossUnnoticed in Lease, "loss-unnoticed", [23], "the script does not notice that one of its keys is gone";
+    ShareUnasked in Lease, "share-unasked", [23], "the script grants a partition that another member owns";
+    StepUnnoticed in Lease, "step-unnoticed", [49], "the script does not notice that the server's clock went back";
+    ShareRoundedUp in Lease, "share-rounded-up", [49], "the script rounds each share up";
+    LateKept in Lease, "late-kept", [49], "the script never removes expired members";
+    TokenCounts in Lease, "token-counts", [46], "a token is the server's last token plus one";
+    TokenByClock in Lease, "token-by-clock", [46], "a token is the server's time";
+    PlaceByTime in Lease, "place-by-time", [50], "members are ordered by the time of their last full tick";
     OomStopsReads, "oom-stops-reads", [48, 19], "a broker whose memory is full is no longer read";
     // ---- list queues ----
     ListDoneAtDelivery, "list-done-at-delivery", [30], "a list message is removed when it is delivered";
@@ -216,16 +223,16 @@ mutants! {
     CensusSparesDead, "census-spares-dead", [77], "a server ignores the dead servers that its census finds";
     SilentWhileStopping, "silent-while-stopping", [65], "a stopping server sends no heartbeats although it has requests in flight";
     // ---- operators ----
-    TakenIsGone, "taken-is-gone", [62], "a drain acknowledges a message before it is stored on another broker";
-    DrainSkipsWait, "drain-skips-wait", [74], "a drain writes to a primary that may have been replaced, and does not wait for replicas";
-    DrainTrustsSource, "drain-trusts-source", [74], "a drain ignores the groups that only other brokers know";
-    DrainForgetsAttempt, "drain-forgets-attempt", [75], "a moved message loses its delivery count";
-    DrainForgetsDueTime, "drain-forgets-due-time", [75], "a moved message that is scheduled becomes due at once";
-    DrainForgetsExpiry, "drain-forgets-expiry", [75], "a moved message no longer expires";
-    DrainForgetsHandled, "drain-forgets-handled", [75], "a drain does not copy the records with which groups deduplicate";
-    DrainIgnoresProducers, "drain-ignores-producers", [74, 63], "a drain on stop succeeds before producers have noticed it";
-    DrainReusesKeys, "drain-reuses-keys", [63, 74, 75], "a drain on stop misses the keys that appear after its first walk";
-    DrainSkipsReorder, "drain-skips-reorder", [75], "a drain leaves a key's newer messages before the moved ones";
+    TakenIsGone in Driver, "taken-is-gone", [62], "a drain acknowledges a message before it is stored on another broker";
+    DrainSkipsWait in Driver, "drain-skips-wait", [74], "a drain writes to a primary that may have been replaced, and does not wait for replicas";
+    DrainTrustsSource in Driver, "drain-trusts-source", [74], "a drain ignores the groups that only other brokers know";
+    DrainForgetsAttempt in Driver, "drain-forgets-attempt", [75], "a moved message loses its delivery count";
+    DrainForgetsDueTime in Driver, "drain-forgets-due-time", [75], "a moved message that is scheduled becomes due at once";
+    DrainForgetsExpiry in Driver, "drain-forgets-expiry", [75], "a moved message no longer expires";
+    DrainForgetsHandled in Driver, "drain-forgets-handled", [75], "a drain does not copy the records with which groups deduplicate";
+    DrainIgnoresProducers in Driver, "drain-ignores-producers", [74, 63], "a drain on stop succeeds before producers have noticed it";
+    DrainReusesKeys in Driver, "drain-reuses-keys", [63, 74, 75], "a drain on stop misses the keys that appear after its first walk";
+    DrainSkipsReorder in Driver, "drain-skips-reorder", [75], "a drain leaves a key's newer messages before the moved ones";
     MarkIgnored, "mark-ignored", [63], "producers ignore that a broker is draining";
     PausedReads, "paused-reads", [64], "a paused group keeps reading";
     // ---- resources and shutdown ----
@@ -243,9 +250,9 @@ mutants! {
     WaitAfterStop, "wait-after-stop", [42], "a stopped engine still returns a deadline";
     GlobalCounter, "global-counter", [43], "a process-wide counter affects the connect timeout";
     // ---- the driver ----
-    DriverDropsDelivery, "driver-drops-delivery", [44, 19], "the driver passes on only the last delivery of a burst";
-    FailingWorkerKeepsSpeed, "failing-worker-keeps-speed", [78], "a worker that fails every message fetches at full speed";
-    DriverSentUnreported, "driver-sent-unreported", [6, 2, 44], "the driver does not report the commands that it has written";
+    DriverDropsDelivery in Driver, "driver-drops-delivery", [44, 19], "the driver passes on only the last delivery of a burst";
+    FailingWorkerKeepsSpeed in Driver, "failing-worker-keeps-speed", [78], "a worker that fails every message fetches at full speed";
+    DriverSentUnreported in Driver, "driver-sent-unreported", [6, 2, 44], "the driver does not report the commands that it has written";
     // ---- permanent faults ----
     OutageKeepsCredit, "outage-keeps-credit", [66], "a verdict for an unavailable broker takes up all credit of its subscription";
     QuietNeverTrimmed, "quiet-never-trimmed", [67], "a stream is trimmed only after an acknowledgement";
@@ -281,6 +288,12 @@ mutants! {
     ConnectingUnasked, "connecting-unasked", "a new consumer looks for duplicates only on the brokers that were ready first";
 }
 
+/// A part of Flota whose mutants need their own kind of simulation.
+enum Part {
+    Lease,
+    Driver,
+}
+
 /// A mutant's change to a Lua script: one text substitution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patch {
@@ -296,7 +309,7 @@ impl Mutant {
     /// Returns whether the mutant is in the lease machine or its script, which the simulator tests without an engine.
     #[must_use]
     pub const fn is_in_lease(self) -> bool {
-        (self as u8) >= (Self::BeliefTooLong as u8) && (self as u8) <= (Self::PlaceByTime as u8)
+        matches!(self.part(), Some(Part::Lease))
     }
 
     /// Returns the script change, if the mutant is in a script and not in the engine. The simulated broker applies it.
@@ -341,8 +354,7 @@ impl Mutant {
     /// Returns whether the mutant is in the driver, so that only a full-fidelity run can catch it.
     #[must_use]
     pub const fn is_in_driver(self) -> bool {
-        matches!(self, Self::DriverDropsDelivery | Self::DriverSentUnreported | Self::FailingWorkerKeepsSpeed)
-            || ((self as u8) >= (Self::TakenIsGone as u8) && (self as u8) <= (Self::DrainSkipsReorder as u8))
+        matches!(self.part(), Some(Part::Driver))
     }
 }
 

@@ -38,15 +38,15 @@ pub(super) const DIGESTS: &[&str] = &[
     "86d77a11207c13e4c4b29f18f974c0fd43a29fef", // FreeHandled
     "2e40cb15049cdf8103cc8d5205dd94a36e9e5a12", // TakeTurns
     "7a42e89ebac209cc71b12894aa7a351725172a91", // CallCensus
-    "f7c969f2cc769239090eab880f6ec1671ce9a5bb", // CheckScripts
+    "dde236d86a8c69e7d6c425b1d1231c8be9ac81b8", // CheckScripts
     "0bbd18a4b4e994a8dc7ca9f8211fb8cfff172b8c", // ListCursor
     "6a95d4b8549322ba876f3c5ed18208d00b9c7548", // ListHeartbeat
     "c0c181a28fcdbce9191a62b8a2902315a4f905ee", // Listings
     "05b67d57f816f2f7a0683bd5d9a12b30914c82a0", // Payloads
     "4c781194be1cda1ac29cb1fc873ac6d7938b5de1", // Positions
-    "71c0ab3d7419b4d0f5acf60bcc8e52c55d7a3f23", // Turn
+    "16b0aadf9b937fedfd29006f8e46dfbf63c608e4", // Turn
     "e588b7bddb4d41c6564ea5bea78ccbea081c4738", // Wake
-    "3de211ce4a698a14aaaa23d1df62693eb19e1ff0", // WriteProbe
+    "15d082dacbe2fd27af4b9f2f2a1abe88c8d9d2cd", // WriteProbe
     "abb419833bc676612560b829889acfbc62190d67", // CountWaiting
     "57ff76d0e6c290b13cc994d9a1b464392e6ac18c", // Expiring
     "b1adcdff7203ecc3893abe516f7096713a75f57b", // Marked
@@ -61,11 +61,11 @@ pub(super) const DIGESTS: &[&str] = &[
     "af41668fb46309a123ef4bb888fd4cb1ceac46e6", // BucketPut
     "99979dbcf3bc0086241ace04aab778c33c7aa680", // CheckAcl
     "5972fa2d5167faa6f598d71ebc23c701bd385551", // CheckWrite
-    "fdcd91567479c7f3681fb1b4845665be57d385f5", // Continuity
+    "41a19042faa57e38138584b533fd7f5a84b53520", // Continuity
     "fb31479d333f80af16bf245284745d01ce3f0760", // CountEntries
     "632b79d6cd93f2602ead9b3f28bce39a7385a347", // DeadReasons
     "77a371530f2c69f3ae952953c4b8842530cb49c0", // DelayedPut
-    "5bca31231854b029594760ad1cc97728fa9c047d", // DeleteEntries
+    "923fe5b51e3a1f544e22cf2fe3f016d207a72802", // DeleteEntries
     "89d4d151dcd233ff2ae423a58ba10f777a416400", // EndSkipped
     "55e424e9cccb350acb70c6f88a617c39b36885a2", // Failures
     "d8457482233fb4c7702c4c1dedfb0a5dc5000c15", // HandledGet

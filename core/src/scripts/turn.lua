@@ -1,4 +1,3 @@
--- turn
 -- Needs lib/turn_record.lua.
 -- KEYS: the group's turn record and wake-up list, the topic's registry and metadata, the drain mark,
 -- and the retry streams.

@@ -216,6 +216,13 @@ impl From<&'static str> for Arg {
     }
 }
 
+impl Script {
+    /// Like [`Lua::call`], with typed arguments.
+    pub(crate) fn call(self, keys: Vec<Key>, args: Vec<Arg>) -> Command {
+        Eval { script: self, keys, args }.into_command()
+    }
+}
+
 impl Lua {
     /// The command that runs the script. The link replaces a digest with the text if the server may lack the script.
     pub(crate) fn call(self, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> Command {
@@ -436,6 +443,10 @@ impl Read {
 }
 
 impl Eval {
+    pub(crate) fn into_command(self) -> Command {
+        Command::Eval(self.into(), By::Sha1)
+    }
+
     fn args(&self, by: By, sink: &mut impl ArgSink) {
         sink.count(3 + self.keys.len() + self.args.len());
         match by {

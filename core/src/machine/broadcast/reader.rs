@@ -17,7 +17,7 @@ use core::time::Duration;
 use super::Broadcasts;
 use super::cursor::Found;
 use super::listener::Stage;
-use crate::command::{Arg, By, Command, Eval, Read};
+use crate::command::{Arg, Command, Read};
 use crate::effect::{BroadcastTag, Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, ListenerId, SubId};
 use crate::key::Key;
@@ -171,7 +171,7 @@ impl Broadcasts {
                     }
                 }
             }
-            let command = Command::Eval(Eval { script: Script::Start, keys, args }.into(), By::Sha1);
+            let command = Script::Start.call(keys, args);
             let tag = tag(number);
             let route = Route::Broadcast(tag);
             reader.asked.insert(number, some.to_vec());

@@ -17,7 +17,7 @@ use core::time::Duration;
 use super::caller_session::{CallerSession, Placed};
 use crate::call::envelope::{self, Envelope};
 use crate::call::{Answer, Ask, CHANNEL, CallError, Failed, REQUEST_TTL, minute};
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Command};
 use crate::config::Endpoint;
 use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, CallId, Id, Slab, SubId, Table};
@@ -511,6 +511,5 @@ fn channel(names: &mut Rng) -> Key {
 fn put(list: Key, requests: Vec<Placed>, ttl: Duration) -> Command {
     let ttl = Arg::Int(i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX));
     let args = requests.into_iter().map(|placed| Arg::Bytes(placed.request)).chain([ttl]).collect();
-    let eval = Eval { script: Script::CallAsk, keys: alloc::vec![list], args };
-    Command::Eval(eval.into(), By::Sha1)
+    Script::CallAsk.call(alloc::vec![list], args)
 }

@@ -29,7 +29,7 @@ use super::server::{Held, Server, Task, confirm_settlement};
 use crate::call::envelope::{Body, Envelope};
 use crate::call::{CHANNEL, REPLY_TTL, REQUEST_TTL, Service, minute};
 use crate::command::list::OnList;
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Command, Eval};
 use crate::effect::{Cx, Effect, Route, ServeTag};
 use crate::id::{BrokerId, DeliveryId, Slab};
 use crate::key::Key;
@@ -249,7 +249,7 @@ impl ServerSession {
         let keys = alloc::vec![service.holders(), service.held(who), service.requests(minute(now))];
         let mut args = alloc::vec![Arg::Word(why), Arg::Text(who.into()), ms(MAX_REQUEST_AGE), ms(REQUEST_TTL)];
         args.extend(kept);
-        Command::Eval(Eval { script: Script::CallRecover, keys, args }.into(), By::Sha1)
+        Script::CallRecover.call(keys, args)
     }
 }
 
@@ -324,7 +324,7 @@ impl Server {
         let args = alloc::vec![Arg::Text(me), most.into(), ms(DEAD_AFTER), ms(REQUEST_TTL), size(MAX_BYTES)];
         let eval = Eval { script: Script::CallTake, keys: keys.collect(), args };
         self.credit.reserve(most);
-        self.read(at, Command::Eval(eval.into(), By::Sha1), Read::Takes(most), cx);
+        self.read(at, eval.into_command(), Read::Takes(most), cx);
     }
 
     /// Sends a heartbeat and looks for requests. Both use the read connection, so that the heartbeats end if it hangs
@@ -633,5 +633,5 @@ fn answer(held: &Key, settlements: &[Settlement], service: &Service, now: Wall) 
         keys.push(to);
         args.extend([Arg::Word(what), Arg::Bytes(settlement.request.clone()), Arg::Bytes(reply)]);
     }
-    Command::Eval(Eval { script: Script::CallAnswer, keys, args }.into(), By::Sha1)
+    Script::CallAnswer.call(keys, args)
 }

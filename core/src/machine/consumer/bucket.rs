@@ -19,7 +19,7 @@ use core::time::Duration;
 use super::exclusive::Ownership;
 use super::streams::{is_retry_stream, partition_of, retry_stream_of};
 use super::{Consumer, Task};
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Eval};
 use crate::effect::{Cx, TopicTag};
 use crate::key::{self, Key};
 use crate::mutant::Mutant;
@@ -138,7 +138,7 @@ impl Consumer {
             reader.buckets.polls.push_back(chunk.iter().map(|(_, stream)| *stream).collect());
         }
         for eval in evals {
-            self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Due, cx);
+            self.command(at, eval.into_command(), TopicTag::Due, cx);
         }
         // Planned here, so that the polls of all brokers keep sharing one wake-up.
         self.plan_idle_poll(at, cx);
@@ -310,8 +310,7 @@ impl Consumer {
         let keys = alloc::vec![bucket.items, bucket.bodies, target, bucket.index, owners];
         let me = Arg::Text(self.name.clone());
         let args = alloc::vec![group, me, partition.into(), token, MOVE_ENTRIES.into(), MOVE_BYTES.into()];
-        let eval = Eval { script: Script::Move, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Move(stream), cx);
+        self.command(at, Script::Move.call(keys, args), TopicTag::Move(stream), cx);
     }
 
     /// Handles the reply `{entries moved, ms to the next or -1, entries without a body, non-empty buckets}`.

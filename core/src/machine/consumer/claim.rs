@@ -17,7 +17,7 @@ use super::reader::Reader;
 use super::streams::partition_of;
 use super::suspects::Holder;
 use super::{Consumer, Deliveries, JobName, Task};
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Command};
 use crate::effect::{Cx, TopicTag};
 use crate::key;
 use crate::mutant::Mutant;
@@ -360,8 +360,7 @@ impl Consumer {
         if let Some(reader) = self.readers.get_mut(at) {
             reader.claims.running = Some(job);
         }
-        let eval = Eval { script: Script::Claim, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Claim, cx);
+        self.command(at, Script::Claim.call(keys, args), TopicTag::Claim, cx);
     }
 
     /// Asks the script to record the jobs that it dead-letters, so that a lost reply loses no record.

@@ -33,7 +33,7 @@ use core::time::Duration;
 use super::agenda::Task;
 use super::streams::partition_of;
 use super::{Consumer, Deliveries, Held};
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::Arg;
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect, Route, TopicTag};
 use crate::id::DeliveryId;
@@ -287,8 +287,7 @@ impl Consumer {
         let keep = i64::try_from(keep.as_millis()).unwrap_or(i64::MAX).clamp(1, 1 << 50);
         let mut args = alloc::vec![Arg::Int(keep)];
         args.extend(copies.iter().map(|copy| Arg::Text(copy.origin_id.clone())));
-        let eval = Eval { script: Script::Once, keys, args };
-        cx.effect(Effect::Command { broker, command: Command::Eval(eval.into(), By::Sha1), route });
+        cx.effect(Effect::Command { broker, command: Script::Once.call(keys, args), route });
     }
 
     /// Handles a record broker's reply to a lookup, or `None` if the reply was lost.

@@ -19,7 +19,7 @@ use self::catch_up::CatchUp;
 use super::reader::Reader;
 use super::streams::{is_retry_stream, partition_of};
 use super::{Consumer, Deliveries, Task};
-use crate::command::{Arg, By, Command};
+use crate::command::Arg;
 use crate::config::{LEAST_LEASE, LONGEST_LEASE};
 use crate::effect::{Cx, TopicTag};
 use crate::mutant::Mutant;
@@ -383,7 +383,7 @@ impl Consumer {
             match want {
                 Some(Want::Tick(eval)) => {
                     leases.unanswered += 1;
-                    self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Tick, cx);
+                    self.command(at, eval.into_command(), TopicTag::Tick, cx);
                 }
                 // With `patience: None`, the lease never asks to hang up.
                 Some(Want::HangUp) | None => {}

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use super::exclusive::Ownership;
 use super::streams::partition_of;
 use super::{Charge, Consumer, Deliveries, Held, Task, Tenancy};
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Eval};
 use crate::effect::{Cx, TopicTag};
 use crate::id::DeliveryId;
 use crate::key;
@@ -361,7 +361,7 @@ impl Consumer {
             return;
         }
         if let Some(eval) = self.count_script(held, held.deliveries) {
-            self.command(held.reader, Command::Eval(eval.into(), By::Sha1), TopicTag::CountDelivery, cx);
+            self.command(held.reader, eval.into_command(), TopicTag::CountDelivery, cx);
         }
     }
 

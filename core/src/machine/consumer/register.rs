@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::streams::is_retry_stream;
 use super::{Consumer, Deliveries, Task};
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Command};
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect, TopicTag};
 use crate::key::{self, Key};
@@ -124,8 +124,7 @@ impl Consumer {
         let mut args = self.count.args();
         args.extend(self.registry.args(topic.name(), Some((&group, &start))));
         for (names, args) in registrations(topic.name(), &keys, &args) {
-            let eval = Eval { script: Script::Ensure, keys: names, args };
-            self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Ensure, cx);
+            self.command(at, Script::Ensure.call(names, args), TopicTag::Ensure, cx);
         }
     }
 
@@ -364,8 +363,7 @@ impl Consumer {
             let group = Arg::Text(self.spec.group.clone());
             let args = alloc::vec![group, seen.into(), unsettled.unwrap_or(seen).into()];
             let keys = alloc::vec![key.clone(), key::groups(self.spec.topic.name())];
-            let eval = Eval { script: Script::Rejoin, keys, args };
-            self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Rejoin, cx);
+            self.command(at, Script::Rejoin.call(keys, args), TopicTag::Rejoin, cx);
         }
         self.ensure(at, cx);
     }

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use super::claim::Job;
 use super::{Consumer, Deliveries};
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Command};
 use crate::effect::{Cx, TopicTag};
 use crate::key;
 use crate::mutant::Mutant;
@@ -242,8 +242,7 @@ impl Consumer {
             Arg::Text(self.name.clone()),
             FREE.into()
         ];
-        let eval = Eval { script: Script::Reap, keys: alloc::vec![key], args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Reap, cx);
+        self.command(at, Script::Reap.call(alloc::vec![key], args), TopicTag::Reap, cx);
     }
 }
 

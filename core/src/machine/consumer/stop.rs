@@ -4,7 +4,7 @@
 use core::time::Duration;
 
 use super::{Charge, Consumer, Consumers, Deliveries};
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::Arg;
 use crate::effect::{Cx, Effect, TopicTag};
 use crate::id::SubId;
 use crate::op::{Stale, Verdict};
@@ -174,8 +174,7 @@ impl Consumer {
         reader.membership = Membership::Leaving;
         let keys = reader.streams.joined().cloned().collect();
         let args = alloc::vec![Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone())];
-        let eval = Eval { script: Script::Leave, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Leave, cx);
+        self.command(at, Script::Leave.call(keys, args), TopicTag::Leave, cx);
     }
 
     pub(super) fn on_left(&mut self, at: u32, _: &mut Cx<'_>) {

@@ -16,7 +16,7 @@ use core::time::Duration;
 use super::reader::Reader;
 use super::streams::is_retry_stream;
 use super::{Consumer, Task};
-use crate::command::{By, Command};
+use crate::command::Command;
 use crate::effect::{Cx, Effect, Route, TopicTag};
 use crate::key;
 use crate::mutant::Mutant;
@@ -99,7 +99,7 @@ impl Consumer {
         if !core::mem::replace(&mut reader.trim.retention_stored, true)
             && let (Some(broker), Some(eval)) = (reader.broker, self.retention.store(self.spec.topic.name()))
         {
-            cx.effect(Effect::Command { broker, command: Command::Eval(eval.into(), By::Sha1), route: Route::Discard });
+            cx.effect(Effect::Command { broker, command: eval.into_command(), route: Route::Discard });
         }
         if full && reader.trim.full_at.is_none_or(|full_at| cx.now.mono >= full_at + FULL_PAUSE) {
             reader.trim.full_at = Some(cx.now.mono);
@@ -163,7 +163,7 @@ impl Consumer {
         } else {
             versioned.trim_partition(self.spec.topic.name(), source, YOUNG_MS)
         };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Trim(stream), cx);
+        self.command(at, eval.into_command(), TopicTag::Trim(stream), cx);
     }
 
     /// The topic's versioned retention, as changed by mutants.

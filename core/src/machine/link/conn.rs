@@ -400,30 +400,7 @@ impl Expect {
                 | Script::ListBack
                 | Script::Reap
                 | Script::Rejoin => Self::Int,
-                Script::Ack
-                | Script::CallTake
-                | Script::Put
-                | Script::Claim
-                | Script::Dead
-                | Script::Due
-                | Script::Ensure
-                | Script::ListDelay
-                | Script::ListDue
-                | Script::ListHold
-                | Script::ListTake
-                | Script::Move
-                | Script::Once
-                | Script::Renew
-                | Script::Replay
-                | Script::Retry
-                | Script::Schedule
-                | Script::Skip
-                | Script::Start
-                | Script::Tail
-                | Script::Tick
-                | Script::Take
-                | Script::Trim
-                | Script::Waits => Self::Tree,
+                _ => Self::Tree,
             },
             Command::NameStore(_) | Command::ReadStore | Command::Raw(_) => Self::Any,
         }

@@ -21,7 +21,7 @@ use super::recovery::Recovery;
 use super::settle::{Action, Settlement, confirm_settlement};
 use super::sweep::{Sweep, raw};
 use crate::command::list::OnList;
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Command};
 use crate::effect::{Cx, Effect, ListTag, Route};
 use crate::id::{BrokerId, DeliveryId, Slab};
 use crate::mutant::Mutant;
@@ -293,8 +293,7 @@ impl Consumer {
         let keys = core::iter::once(self.spec.list.queue().clone()).chain(held).collect();
         // Use a script even without leases, to limit the size of the reply. `RPOP` counts messages, not bytes, and with
         // `at_most_once` a reply that is too large to receive would lose its messages.
-        let eval = Eval { script: Script::ListTake, keys, args: alloc::vec![Arg::Int(MAX_BYTES), most.into()] };
-        let command = Command::Eval(eval.into(), By::Sha1);
+        let command = Script::ListTake.call(keys, alloc::vec![Arg::Int(MAX_BYTES), most.into()]);
         self.credit.reserve(most);
         self.read(at, command, Read { leases, kind: ReadKind::Takes, reserved: most }, cx);
     }

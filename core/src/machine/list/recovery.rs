@@ -16,7 +16,7 @@ use core::time::Duration;
 use super::consumer::{Consumer, Task};
 use super::lease::{LEASE, RENEW_INTERVAL, held_until};
 use super::sweep::raw;
-use crate::command::{By, Command, Eval};
+use crate::command::Command;
 use crate::effect::{Cx, Effect, ListTag, Route};
 use crate::key::Key;
 use crate::list::PAGES_PER_TURN;
@@ -273,8 +273,7 @@ impl Consumer {
         leases.sort_by_key(|key| core::cmp::Reverse(held_until(key, self.spec.list.queue())));
         for leases in leases.chunks(MAX_REQUEUE) {
             let keys = core::iter::once(queue.clone()).chain(leases.iter().map(|key| key.as_str().into())).collect();
-            let eval = Eval { script: Script::ListBack, keys, args: Vec::new() };
-            self.command(at, Command::Eval(eval.into(), By::Sha1), ListTag::Recovered, cx);
+            self.command(at, Script::ListBack.call(keys, Vec::new()), ListTag::Recovered, cx);
         }
     }
 

@@ -9,7 +9,7 @@ use super::consumer::{Consumer, Held, Location};
 use super::lease::Lease;
 use super::reader::Reader;
 use crate::command::list::OnList;
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Command, Eval};
 use crate::effect::{Cx, Effect, ListTag, Route};
 use crate::id::{DeliveryId, Slab};
 use crate::key::Key;
@@ -190,14 +190,14 @@ impl Consumer {
         };
         let command = match what {
             Action::Done => Command::List(OnList::Delete(held.collect())),
-            Action::Release => Command::Eval(to(list.queue().clone()).into(), By::Sha1),
-            Action::Rejected => Command::Eval(to(list.rejected()).into(), By::Sha1),
+            Action::Release => to(list.queue().clone()).into_command(),
+            Action::Rejected => to(list.rejected()).into_command(),
             Action::Retry(delay) => {
                 let ms = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX).min(1 << 50);
                 let bell = another.map(|id| list.bell(id));
                 let keys = core::iter::once(list.delayed().clone()).chain(bell).chain(held).collect();
                 let args = [Arg::Int(ms), Arg::Word("back")].into_iter().chain(bodies).collect();
-                Command::Eval(Eval { script: Script::ListDelay, keys, args }.into(), By::Sha1)
+                Script::ListDelay.call(keys, args)
             }
         };
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
@@ -301,7 +301,7 @@ impl Consumer {
             reader.commands = reader.commands.wrapping_add(1);
             let number = reader.commands;
             reader.renewing.insert(number, pairs.iter().map(|(id, _, later)| (*id, *later)).collect());
-            self.command(at, Command::Eval(eval.into(), By::Sha1), ListTag::Renew(number), cx);
+            self.command(at, eval.into_command(), ListTag::Renew(number), cx);
         }
     }
 

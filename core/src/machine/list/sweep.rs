@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use super::consumer::{Consumer, Held, Task};
 use super::notifications::SETTING;
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Command};
 use crate::effect::{Cx, ListTag};
 use crate::id::{DeliveryId, Slab};
 use crate::key::Key;
@@ -148,8 +148,7 @@ impl Consumer {
     pub(super) fn move_due(&mut self, at: u32, cx: &mut Cx<'_>) {
         if self.readers.get(at as usize).is_some_and(|reader| reader.session.is_ready()) {
             let keys = [self.spec.list.delayed(), self.spec.list.queue()].map(Key::clone).into();
-            let eval = Eval { script: Script::ListDue, keys, args: alloc::vec![Arg::Int(MAX_DUE)] };
-            self.command(at, Command::Eval(eval.into(), By::Sha1), ListTag::Due, cx);
+            self.command(at, Script::ListDue.call(keys, alloc::vec![Arg::Int(MAX_DUE)]), ListTag::Due, cx);
         }
     }
 

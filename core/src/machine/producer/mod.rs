@@ -42,7 +42,7 @@ use self::replicated::Replication;
 pub(crate) use self::replicated::SessionId;
 use self::resend::Resends;
 use self::rotations::Rotations;
-use crate::command::{Add, By, Command, Extra};
+use crate::command::{Add, Command, Extra};
 use crate::config::{Endpoint, Limits};
 use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, OpId, Slab, Table, TopicId};
@@ -426,7 +426,7 @@ impl Producer {
         let key = topic.keys.get(partition as usize).cloned()?;
         Some(match sending.due {
             Some(due) if !cx.mutant(Mutant::ScheduledAtOnce) => {
-                Command::Eval(schedule(topic.spec.name(), sending, due, cx.now.mono).into(), By::Sha1)
+                schedule(topic.spec.name(), sending, due, cx.now.mono).into_command()
             }
             _ => {
                 let (body, extra) = (sending.body.clone(), sending.extra.clone());

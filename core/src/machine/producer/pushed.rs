@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 
 use super::{Due, KeyState, Producer, Sending, To};
 use crate::command::list::OnList;
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Command};
 use crate::effect::Cx;
 use crate::id::OpId;
 use crate::list::{ListSpec, Push};
@@ -61,5 +61,5 @@ pub(super) fn command(sending: &Sending, cx: &Cx<'_>) -> Option<Command> {
 fn delay(list: &Arc<ListSpec>, sending: &Sending, due: Due, now: Mono) -> Command {
     let keys = alloc::vec![list.delayed().clone(), list.bell(sending.id)];
     let args = alloc::vec![due.to_arg(now), Arg::Word(""), Arg::Bytes(sending.body.clone())];
-    Command::Eval(Eval { script: Script::ListDelay, keys, args }.into(), By::Sha1)
+    Script::ListDelay.call(keys, args)
 }

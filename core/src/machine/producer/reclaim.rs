@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Producer;
-use crate::command::{By, Command};
+use crate::command::Command;
 use crate::effect::{Cx, Effect, Route};
 use crate::id::BrokerId;
 use crate::key::{self, Key};
@@ -98,7 +98,7 @@ impl Producer {
             }
             None => VersionedRetention::trim_retry_stream(stream.clone()),
         };
-        Command::Eval(eval.into(), By::Sha1)
+        eval.into_command()
     }
 }
 

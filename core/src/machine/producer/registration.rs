@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{BrokerState, Producer, Reclaim, Topic};
-use crate::command::{By, Command, Eval};
+use crate::command::Command;
 use crate::config::Endpoint;
 use crate::effect::{Cx, Effect, Route};
 use crate::id::{BrokerId, OpId, TopicId};
@@ -275,12 +275,11 @@ impl Producer {
         let mut args = topic.count.args();
         args.extend(self.registry.args(name, None));
         for (keys, args) in registrations(name, &topic.keys, &args) {
-            let eval = Eval { script: Script::Ensure, keys, args };
-            let command = Command::Eval(eval.into(), By::Sha1);
+            let command = Script::Ensure.call(keys, args);
             cx.effect(Effect::Command { broker, command, route: Route::Register(id) });
         }
         if let Some(eval) = topic.retention.store(name) {
-            cx.effect(Effect::Command { broker, command: Command::Eval(eval.into(), By::Sha1), route: Route::Discard });
+            cx.effect(Effect::Command { broker, command: eval.into_command(), route: Route::Discard });
         }
         self.trim_aged(id, broker, cx);
         status

@@ -7,7 +7,6 @@
 use core::time::Duration;
 
 use super::Producer;
-use crate::command::{By, Command};
 use crate::effect::{Cx, Effect, Route};
 use crate::id::{BrokerId, TopicId};
 use crate::reply::Reply;
@@ -60,7 +59,7 @@ impl Producer {
         let Some(topic) = self.topics.get(id) else { return };
         let Some(stream) = topic.keys.get(partition as usize).cloned() else { return };
         let eval = topic.retention.trim_partition(topic.spec.name(), stream, YOUNG_MS);
-        let command = Command::Eval(eval.into(), By::Sha1);
+        let command = eval.into_command();
         cx.effect(Effect::Command { broker, command, route: Route::Trim(id, partition) });
     }
 

@@ -7,7 +7,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use crate::command::{Ack, Arg, By, Command, Eval};
+use crate::command::{Ack, Arg, Command};
 use crate::effect::{Cx, TopicTag};
 use crate::id::DeliveryId;
 use crate::key;
@@ -201,8 +201,7 @@ impl Consumer {
         batches.for_each(|batch| reader.outbox.acks.requeue(batch, &mut reader.outbox.fenced));
         cx.stats.acks += 1;
         let count = u16::try_from(keys.len() - 1).unwrap_or(u16::MAX);
-        let eval = Eval { script: Script::Ack, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::LeasedAcks(count), cx);
+        self.command(at, Script::Ack.call(keys, args), TopicTag::LeasedAcks(count), cx);
     }
 
     pub(in crate::machine::consumer) fn on_acked(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 
 use super::copy_queue::BACKOFF;
 use super::has_status;
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::Arg;
 use crate::diagnostic::{Diagnostic, command};
 use crate::effect::{Cx, TopicTag};
 use crate::key;
@@ -55,8 +55,7 @@ impl Consumer {
             args.push(entry.detail.deliveries.into());
             args.push(0u32.into());
         }
-        let eval = Eval { script: Script::Dead, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::DeadLetter, cx);
+        self.command(at, Script::Dead.call(keys, args), TopicTag::DeadLetter, cx);
     }
 
     /// Handles the reply: for each entry its new id, `gone` or `lost`; or `{oom}` or `{fenced}` for the whole batch.

@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::Arg;
 use crate::effect::{Cx, TopicTag};
 use crate::key;
 use crate::machine::consumer::Consumer;
@@ -116,8 +116,7 @@ impl Consumer {
         reader.outbox.releases.sent = Some((stream, entries));
         let (topic, group) = (self.spec.topic.name(), &self.spec.group);
         let keys = alloc::vec![source, key::owners(topic, group), key::turn(topic, group)];
-        let eval = Eval { script: Script::Release, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Release, cx);
+        self.command(at, Script::Release.call(keys, args), TopicTag::Release, cx);
     }
 
     pub(in crate::machine::consumer) fn on_released(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {

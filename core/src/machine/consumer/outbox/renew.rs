@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::Arg;
 use crate::effect::{Cx, Effect, TopicTag};
 use crate::machine::consumer::reader::Reader;
 use crate::machine::consumer::{Consumer, Deliveries};
@@ -52,8 +52,7 @@ impl Consumer {
         reader.outbox.renewals += 1;
         let mut args = alloc::vec![Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone())];
         args.extend(ids.iter().map(|id| Arg::Id(*id)));
-        let eval = Eval { script: Script::Renew, keys: alloc::vec![key], args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Renew, cx);
+        self.command(at, Script::Renew.call(alloc::vec![key], args), TopicTag::Renew, cx);
     }
 
     pub(in crate::machine::consumer) fn on_renewed(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {

@@ -22,7 +22,7 @@ use core::time::Duration;
 
 use super::copy_queue::BACKOFF;
 use super::{Outbox, has_status};
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::Arg;
 use crate::effect::{Cx, TopicTag};
 use crate::key;
 use crate::machine::consumer::streams::{is_retry_stream, partition_of};
@@ -116,8 +116,7 @@ impl Consumer {
             args.push(0u32.into());
         }
         args.extend(batch.iter().map(|retry| Arg::Text(retry.detail.reason.clone())));
-        let eval = Eval { script: Script::Retry, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Retry, cx);
+        self.command(at, Script::Retry.call(keys, args), TopicTag::Retry, cx);
     }
 
     /// Handles the reply: for each entry its due time, `gone` or `lost`; or `{oom}` or `{fenced}` for the whole batch.

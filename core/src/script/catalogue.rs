@@ -76,7 +76,7 @@ catalogue! {
         Waits: "waits";
         // Those of fair groups.
         FreeHandled: "free_handled" uses namespace, memory, padded, payload, payload_trim;
-        TakeTurns: "take_turns" uses namespace, memory, fold, payload, tenant_queues, tenant_sort;
+        TakeTurns: "take_turns" uses namespace, memory, fold, payload, json, tenant_queues, tenant_sort;
     }
     // The other scripts of the engine. Those of the handshake and of list recovery must not be reordered.
     #[cfg(true)]
@@ -150,7 +150,7 @@ catalogue! {
         RunNow: "run_now" uses fold, clock;
         ScanDatabase: "scan_database";
         TakeBacklog: "take_backlog" uses payload, foreign, padded;
-        Tenants: "tenants" uses namespace, clock, tenant_queues;
+        Tenants: "tenants" uses namespace, clock, json, tenant_queues;
         TopicSettings: "topic_settings";
         Unlock: "unlock";
         UnmarkShutdown: "unmark_shutdown";

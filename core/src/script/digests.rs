@@ -36,7 +36,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "fa2d04fe14700371e46ae47182985f9438ae1911", // Trim
     "7eb5a3710af8d4fc31f5419e35e5f0d83a909666", // Waits
     "86d77a11207c13e4c4b29f18f974c0fd43a29fef", // FreeHandled
-    "2e40cb15049cdf8103cc8d5205dd94a36e9e5a12", // TakeTurns
+    "c5cfb5bb308e79c26d90d33708251bf75e6332cb", // TakeTurns
     "7a42e89ebac209cc71b12894aa7a351725172a91", // CallCensus
     "dde236d86a8c69e7d6c425b1d1231c8be9ac81b8", // CheckScripts
     "0bbd18a4b4e994a8dc7ca9f8211fb8cfff172b8c", // ListCursor
@@ -94,7 +94,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "bbe4e5c2e16791c0a8be8fdccf12d8e4d7850999", // RunNow
     "880e7b69ec7e3c181cc3852e595efcd48162dc5d", // ScanDatabase
     "552300a7ed0e6d12ae5e1558e0273d285f9ccff3", // TakeBacklog
-    "deee8be7f09d9fa6cd7e79ee21380e6f694c5c6a", // Tenants
+    "550f9d555e945fe9afb955df07a6c81f7aece4bd", // Tenants
     "ab71efc61f73c80011864061e5f33914ab1cc991", // TopicSettings
     "aa46643736c0a5755cbd7e9258ab21119c44e31f", // Unlock
     "96fe8ca98d0864030e78c635c53f5a86bb49d955", // UnmarkShutdown

@@ -1,3 +1,6 @@
+#[cfg(not(loom))]
+mod twins;
+
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;

@@ -1,7 +1,8 @@
 -- Tenant queues: an index of the entries that are pending under `@waiting`. It may list entries that no longer are, and
 -- is rebuilt if it is lost. A shared group has one index per broker, named `all`, and an exclusive group one for each
 -- partition. Streams have numbers: 2i is partition i, and 2i + 1 its retry stream.
--- Needs lib/namespace.lua. KEYS: the start of the names of the group's tenant keys, partition 0. ARGV: topic, group.
+-- Needs lib/namespace.lua and lib/json.lua.
+-- KEYS: the start of the names of the group's tenant keys, partition 0. ARGV: topic, group.
 --
 -- An index `q` has the time `now` in microseconds, and a `rule`: 'o' if keys keep their order across tenants or else
 -- '-', and then NUL and the name of each tenant field. Its keys are `base`, which is `KEYS[1]:NAME:`, and:
@@ -49,9 +50,8 @@ end
 -- The header `h:NAME` as other programs write it: in the JSON field `headers`, or as a field of a foreign entry.
 local function foreign_header(fields, field)
   local name, json = string.match(field or '', '^h:(.*)'), field_of(fields, 'headers')
-  local headers = name and json and select(2, pcall(cjson.decode, json))
-  local value = type(headers) == 'table' and headers[name]
-  if type(value) == 'string' or type(value) == 'number' then return tostring(value) end
+  local value = name and json and json_member(json, name)
+  if value then return value end
   return (string.find(ARGV[1], '^@') or not field_of(fields, 'payload')) and field_of(fields, name) or ''
 end
 

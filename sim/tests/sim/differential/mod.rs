@@ -14,15 +14,15 @@
 
 mod compare;
 mod dump;
-mod generator;
+pub(crate) mod generator;
 mod lies;
 mod names;
 mod runner;
-mod server;
+pub(crate) mod server;
 mod shrink;
-mod subject;
+pub(crate) mod subject;
 mod valkey9;
-mod wire;
+pub(crate) mod wire;
 
 use std::env;
 use std::io::{Write, stderr};

@@ -77,10 +77,7 @@ impl<'a> Bench<'a> {
     /// Something is wrong with both from now on.
     fn set_trouble(&mut self, trouble: Trouble) {
         if trouble != self.trouble {
-            let memory = if trouble == Trouble::MemoryFull { "1" } else { "0" };
-            self.sentinel.ask(&["CONFIG", "SET", "maxmemory", memory]);
-            let replicas = if trouble == Trouble::NoReplicas { "1" } else { "0" };
-            self.sentinel.ask(&["CONFIG", "SET", "min-replicas-to-write", replicas]);
+            self.sentinel.set_trouble(trouble);
             self.trouble = trouble;
         }
         self.subject.set_trouble(trouble);

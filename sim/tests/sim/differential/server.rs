@@ -9,6 +9,7 @@ use bytes::Bytes;
 use flota_test_support::versions::{self, Version};
 use flota_test_support::{PATIENCE, Redis};
 
+use crate::differential::generator::Trouble;
 use crate::differential::wire::{self, Wire};
 
 /// How long one waits for a reply before one asks whether it will come: see [`Connection::settle`].
@@ -134,6 +135,14 @@ impl Connection {
         for _ in 0..2 {
             self.ask(&["PING"]);
         }
+    }
+
+    /// Configures the server so that it has this trouble and no other.
+    pub(crate) fn set_trouble(&mut self, trouble: Trouble) {
+        let memory = if trouble == Trouble::MemoryFull { "1" } else { "0" };
+        self.ask(&["CONFIG", "SET", "maxmemory", memory]);
+        let replicas = if trouble == Trouble::NoReplicas { "1" } else { "0" };
+        self.ask(&["CONFIG", "SET", "min-replicas-to-write", replicas]);
     }
 
     /// How many connections the server has.

@@ -100,9 +100,7 @@ impl Subject for Model {
     }
 
     fn set_trouble(&mut self, trouble: Trouble) {
-        self.broker.set_memory_max(u64::from(trouble == Trouble::MemoryFull));
-        let no_replicas = trouble == Trouble::NoReplicas;
-        self.broker.set_condition(Condition { no_replicas, ..Condition::default() });
+        set_trouble(&mut self.broker, trouble);
     }
 
     fn connect(&mut self, connection: usize) -> i64 {
@@ -155,8 +153,15 @@ impl Subject for Model {
     }
 }
 
+/// Gives a model broker this trouble and no other.
+pub(crate) fn set_trouble(broker: &mut Broker, trouble: Trouble) {
+    broker.set_memory_max(u64::from(trouble == Trouble::MemoryFull));
+    let no_replicas = trouble == Trouble::NoReplicas;
+    broker.set_condition(Condition { no_replicas, ..Condition::default() });
+}
+
 /// The model's value written as it writes it, and read as a server's.
-fn on_the_wire(value: &Value, protocol: u8) -> Wire {
+pub(crate) fn on_the_wire(value: &Value, protocol: u8) -> Wire {
     let mut bytes = Vec::new();
     encode(value, protocol, &mut bytes);
     match wire::parse(&bytes) {

@@ -6,7 +6,9 @@ use std::fmt;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value as Lv, Variadic, VmState};
+use mlua::{
+    Function, HookTriggers, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table, Value as Lv, Variadic, VmState,
+};
 use sha1::{Digest, Sha1};
 
 use super::values::{from_lua, one_line, to_lua, up_to_zero, words};
@@ -75,7 +77,8 @@ struct Machine {
 
 #[derive(Clone)]
 struct Script {
-    function: Function,
+    /// A registry key does not count towards mlua's limit on the values that Rust holds.
+    function: Rc<RegistryKey>,
     sha1: Rc<str>,
 }
 
@@ -118,9 +121,9 @@ impl Machine {
             let pcall = scope.create_function(|lua, args: MultiValue| {
                 to_lua(lua, &perform(lua, era, &host, &args).unwrap_or_else(Value::Error))
             })?;
-            let keys = lua.create_sequence_from(strings(lua, keys)?)?;
-            let argv = lua.create_sequence_from(strings(lua, argv)?)?;
-            let (ok, value): (bool, Lv) = self.runner.call((&script.function, call, pcall, keys, argv))?;
+            let keys = strings(lua, keys)?;
+            let argv = strings(lua, argv)?;
+            let (ok, value): (bool, Lv) = self.runner.call((&*script.function, call, pcall, keys, argv))?;
             if ok {
                 return from_lua(&value);
             }
@@ -176,8 +179,8 @@ impl Machine {
             text = rest;
         }
         let chunk = self.lua.load(text).set_name("@user_script").set_mode(mlua::ChunkMode::Text);
-        let function = match chunk.into_function() {
-            Ok(function) => function,
+        let function = match chunk.into_function().and_then(|function| self.lua.create_registry_value(function)) {
+            Ok(function) => Rc::new(function),
             Err(mlua::Error::SyntaxError { message, .. }) => return refuse(&one_line(&message)),
             Err(error) => return refuse(&one_line(&error.to_string())),
         };
@@ -300,8 +303,13 @@ fn text_of(value: &Lv) -> String {
     value.to_string().unwrap_or_else(|_| value.type_name().to_string())
 }
 
-fn strings(lua: &Lua, all: &[Bytes]) -> mlua::Result<Vec<mlua::String>> {
-    all.iter().map(|bytes| lua.create_string(bytes)).collect()
+/// Adds one string at a time, because mlua panics if Rust holds about 8,000 Lua values.
+fn strings(lua: &Lua, all: &[Bytes]) -> mlua::Result<Table> {
+    let table = lua.create_table_with_capacity(all.len(), 0)?;
+    for bytes in all {
+        table.raw_push(lua.create_string(bytes)?)?;
+    }
+    Ok(table)
 }
 
 /// Builds the environment of scripts: the table behind `redis`, and the function that runs a script.

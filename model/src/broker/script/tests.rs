@@ -428,6 +428,19 @@ fn a_broker_runs_scripts_and_keeps_those_that_compile() {
     }
 }
 
+#[test]
+fn a_script_takes_ten_thousand_arguments() {
+    let words = [&["EVAL", "return #ARGV", "0"][..], &["x"; 10_000]].concat();
+    assert_eq!(ask(&mut connected(Profile::redis_7_0()), &words), Value::Int(10_000));
+}
+
+#[test]
+fn ten_thousand_different_scripts_run() {
+    for number in 0..10_000 {
+        assert_eq!(run(Era::Seven, &format!("return {number}")), Value::Int(number));
+    }
+}
+
 /// The words that run a script of ours.
 fn ours(script: Script, keys: &[&str], args: &[&str]) -> Vec<String> {
     let words = ["EVAL".into(), script.text().into(), keys.len().to_string()];

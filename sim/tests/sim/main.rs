@@ -20,6 +20,7 @@ mod planted_bug;
 mod regressions;
 #[cfg(feature = "tokio")]
 mod runtimes;
+mod scripts;
 #[cfg(feature = "mutants")]
 mod shrink;
 mod slow_link;

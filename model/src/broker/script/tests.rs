@@ -326,18 +326,13 @@ fn an_endless_loop_ends() {
 }
 
 #[test]
-fn syntax_errors_are_reported_and_all_flota_scripts_compile() {
+fn syntax_errors_are_reported() {
     let body = Bytes::from_static(b"return syntax error here");
     let refused = shown(&machine::check(Era::Valkey, &body).unwrap_err());
     assert!(refused.starts_with("-ERR Error compiling script (new function): user_script:1:"), "{refused}");
     assert_eq!(run(Era::Seven, "#!lua\nreturn 1"), Value::Int(1));
     assert!(shown(&run(Era::Seven, "#!lua\nreturn x")).contains("user_script:2:"));
     assert!(matches!(run(Era::Old, "#!lua\nreturn 1"), Value::Error(_)));
-    for script in Script::ALL {
-        for era in Era::ALL {
-            assert_eq!(machine::check(era, &Bytes::from_static(script.text().as_bytes())), Ok(()), "{script:?}");
-        }
-    }
 }
 
 #[test]
@@ -421,9 +416,6 @@ fn a_broker_runs_scripts_and_keeps_those_that_compile() {
         assert!(shown(&ask(&mut broker, &["EVAL", broken, "0"])).starts_with("-ERR Error compiling script"));
         let sha1 = machine::hex(&sha1::Sha1::digest(broken.as_bytes()));
         assert!(shown(&ask(&mut broker, &["EVALSHA", &sha1, "0"])).starts_with("-NOSCRIPT"));
-        for script in Script::ALL {
-            assert_eq!(shown(&ask(&mut broker, &["SCRIPT", "LOAD", script.text()])), format!("'{}'", script.sha1()));
-        }
         assert!(broker.gaps().is_empty());
     }
 }

@@ -10,7 +10,7 @@
 use core::fmt;
 use core::str::FromStr;
 
-use crate::script::Script;
+use crate::script::Lua;
 
 macro_rules! mutants {
     ($($variant:ident $(in $part:ident)?, $name:literal, [$($invariant:literal),+], $what:literal;)* @controls $($control:ident, $label:literal, $bug:literal;)*) => {
@@ -233,6 +233,7 @@ mutants! {
     DrainIgnoresProducers in Driver, "drain-ignores-producers", [74, 63], "a drain on stop succeeds before producers have noticed it";
     DrainReusesKeys in Driver, "drain-reuses-keys", [63, 74, 75], "a drain on stop misses the keys that appear after its first walk";
     DrainSkipsReorder in Driver, "drain-skips-reorder", [75], "a drain leaves a key's newer messages before the moved ones";
+    RequeueSkipsChosen in Driver, "requeue-skips-chosen", [75], "the script leaves a key's newer messages where they are";
     MarkIgnored, "mark-ignored", [63], "producers ignore that a broker is draining";
     PausedReads, "paused-reads", [64], "a paused group keeps reading";
     // ---- resources and shutdown ----
@@ -264,6 +265,9 @@ mutants! {
     CancellationIgnored, "cancellation-ignored", "a tracking consumer starts a job that has a cancel mark";
     CancellationCoversName, "cancellation-covers-name", "a cancellation also covers the later runs of a name";
     OldRecordKept, "old-record-kept", "records state no run, so an earlier success hides a later failure";
+    EndUnrecorded, "end-unrecorded", "the script stores only the records of running jobs and quick successes";
+    TurnKept, "turn-kept", "the script leaves a tenant that it has served at the front";
+    OtherPermitsIgnored, "other-permits-ignored", "the script grants permits without counting those of other workers";
     TickUnclaimed, "tick-unclaimed", "a scheduler sends a tick without its claim";
     OneRecordBroker, "one-record-broker", "limits, ticks and cancel marks are checked on one broker instead of two";
     TenantsShareQueue, "tenants-share-queue", "all tenants wait in one queue";
@@ -298,7 +302,7 @@ enum Part {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patch {
     /// The script to change.
-    pub script: Script,
+    pub script: Lua,
     /// The text to replace, which occurs exactly once in the script.
     pub from: &'static str,
     /// The replacement.
@@ -315,40 +319,36 @@ impl Mutant {
     /// Returns the script change, if the mutant is in a script and not in the engine. The simulated broker applies it.
     #[must_use]
     pub const fn patch(self) -> Option<Patch> {
-        let (from, to) = match self {
-            Self::SequenceUnchecked => ("if n(ARGV[12]) <= n(h[9]) then return { 'stale' } end", ""),
-            Self::GraceIgnored => ("if upto > now then grace = math.max(grace, upto) end", ""),
-            Self::LossUnnoticed => ("n(ARGV[7]) > fence or bare", "false"),
-            Self::ShareUnasked => ("if not own[p] then", "if not own[p] or own[p][2] ~= me then"),
-            Self::StepUnnoticed => ("local back = clock - now > 1000", "local back = false"),
-            Self::ShareRoundedUp => ("(r < P % M and 1 or 0)", "(P % M > 0 and 1 or 0)"),
-            Self::LateKept => ("if m ~= me then", "if false then"),
-            Self::TokenCounts => ("fence = math.max(fence + 1, us); put", "fence = fence + 1; put"),
-            Self::TokenByClock => ("fence = math.max(fence + 1, us); put", "fence = us; put"),
+        let (script, from, to) = match self {
+            Self::SequenceUnchecked => (Lua::Tick, "if n(ARGV[12]) <= n(h[9]) then return { 'stale' } end", ""),
+            Self::GraceIgnored => (Lua::Tick, "if upto > now then grace = math.max(grace, upto) end", ""),
+            Self::LossUnnoticed => (Lua::Tick, "n(ARGV[7]) > fence or bare", "false"),
+            Self::ShareUnasked => (Lua::Tick, "if not own[p] then", "if not own[p] or own[p][2] ~= me then"),
+            Self::StepUnnoticed => (Lua::Tick, "local back = clock - now > 1000", "local back = false"),
+            Self::ShareRoundedUp => (Lua::Tick, "(r < P % M and 1 or 0)", "(P % M > 0 and 1 or 0)"),
+            Self::LateKept => (Lua::Tick, "if m ~= me then", "if false then"),
+            Self::TokenCounts => (Lua::Tick, "fence = math.max(fence + 1, us); put", "fence = fence + 1; put"),
+            Self::TokenByClock => (Lua::Tick, "fence = math.max(fence + 1, us); put", "fence = us; put"),
             Self::PlaceByTime => {
-                ("redis.call('ZADD', KEYS[4], ARGV[2], me)", "redis.call('ZADD', KEYS[4], s(now), me)")
-            }
-            Self::NameWithPending => {
-                return Some(Patch { script: Script::Leave, from: "if r.pending == 0 then", to: "if true then" });
-            }
-            Self::ListCopied => {
-                let from = "for i = 3, #KEYS do redis.call('DEL', KEYS[i]) end";
-                return Some(Patch { script: Script::ListDelay, from, to: "" });
+                (Lua::Tick, "redis.call('ZADD', KEYS[4], ARGV[2], me)", "redis.call('ZADD', KEYS[4], s(now), me)")
             }
             Self::LeaseForGood => {
-                let (from, to) = ("for i = 1, 4 do redis.call('PEXPIRE'", "for i = 2, 4 do redis.call('PEXPIRE'");
-                return Some(Patch { script: Script::Tick, from, to });
+                (Lua::Tick, "for i = 1, 4 do redis.call('PEXPIRE'", "for i = 2, 4 do redis.call('PEXPIRE'")
             }
-            Self::TrimAll => {
-                let (from, to) = (
-                    "gone = xtrim(KEYS[1], 'MINID', '~', low, 'LIMIT', L)",
-                    "gone = redis.call('XTRIM', KEYS[1], 'MAXLEN', 0)",
-                );
-                return Some(Patch { script: Script::Trim, from, to });
-            }
+            Self::NameWithPending => (Lua::Leave, "if r.pending == 0 then", "if true then"),
+            Self::ListCopied => (Lua::ListDelay, "for i = 3, #KEYS do redis.call('DEL', KEYS[i]) end", ""),
+            Self::TrimAll => (
+                Lua::Trim,
+                "gone = xtrim(KEYS[1], 'MINID', '~', low, 'LIMIT', L)",
+                "gone = redis.call('XTRIM', KEYS[1], 'MAXLEN', 0)",
+            ),
+            Self::RequeueSkipsChosen => (Lua::Requeue, "ARGV[i])[1], true)", "ARGV[i])[1], false)"),
+            Self::EndUnrecorded => (Lua::Track, "elseif may_write then", "elseif may_write and is_running then"),
+            Self::TurnKept => (Lua::TakeTurns, "if served[1] then", "if false then"),
+            Self::OtherPermitsIgnored => (Lua::Permits, "total = total + count", ""),
             _ => return None,
         };
-        Some(Patch { script: Script::Tick, from, to })
+        Some(Patch { script, from, to })
     }
 
     /// Returns whether the mutant is in the driver, so that only a full-fidelity run can catch it.
@@ -416,7 +416,7 @@ mod tests {
 
     #[test]
     fn each_patch_matches_its_script_exactly_once() {
-        for patch in Mutant::ALL.iter().filter_map(|mutant| mutant.patch()) {
+        for patch in Mutant::ALL.iter().chain(Mutant::CONTROLS).filter_map(|mutant| mutant.patch()) {
             assert_eq!(patch.script.text().matches(patch.from).count(), 1, "{}", patch.from);
         }
     }

@@ -608,12 +608,9 @@ const COMMANDS_PER_STEP: usize = 16;
 
 /// Returns the command with the mutant's patch applied, if it runs the script that the mutant changes.
 fn patched(mutant: Option<&str>, words: &[Bytes]) -> Option<Vec<Bytes>> {
-    let patch = mutant?.parse::<Mutant>().ok()?.patch()?;
-    let [command, script, ..] = words else { return None };
-    let is_it = script == patch.script.text() || script == patch.script.sha1();
-    if !command.starts_with(b"EVAL") || !is_it {
-        return None;
-    }
+    let name = mutant?;
+    let mutant = Mutant::ALL.iter().chain(Mutant::CONTROLS).find(|mutant| mutant.name() == name)?;
+    let patch = mutant.patch().filter(|patch| Lua::run_by(words) == Some(patch.script))?;
     let mut patched = words.to_vec();
     patched[0] = Bytes::from_static(b"EVAL");
     patched[1] = patch.script.text().replace(patch.from, patch.to).into();

@@ -141,6 +141,11 @@ impl Hosting {
         let World { services, k, .. } = &mut self.world;
         let service = &mut services[host as usize];
         service.lives += 1;
+        // The brokers apply a mutant that is in a script.
+        #[cfg(feature = "mutants")]
+        if let Some(mutant) = options.config().mutant {
+            k.plan.knobs.mutant = Some(mutant.name().into());
+        }
         let (mut process, client) = FullService::connect(host, service.lives, &service.clock, k, options)?;
         process.watch_diagnostics(&client);
         process.look(k);

@@ -13,6 +13,7 @@ mod tracking;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
+use flota_core::command::Command;
 use flota_core::driver::app::{Client, Error, Message, MessageId};
 use flota_sim::apps::{Apps, Env, check};
 use tokio::time::sleep;
@@ -88,6 +89,18 @@ fn now_ms(env: &Env) -> u64 {
 /// Sends the messages at once, and returns their ids.
 async fn fill(client: &Client, topic: &str, messages: impl Iterator<Item = Message>) -> Result<Vec<MessageId>, Error> {
     client.topic(topic).send_all(messages).await.into_iter().map(|stored| Ok(stored?.id)).collect()
+}
+
+/// A service that empties the script caches a few times a second, for about half a minute.
+async fn flush_scripts(client: Client, env: Env) -> Result<(), Error> {
+    for _ in 0..100 {
+        sleep(Duration::from_millis(env.random() % 600)).await;
+        for broker in client.fleet().iter() {
+            // The broker may be down.
+            let _ = client.command(broker.id, Command::Raw(["SCRIPT".into(), "FLUSH".into()].into())).await;
+        }
+    }
+    Ok(())
 }
 
 fn numbered(count: u32) -> impl Iterator<Item = Message> {

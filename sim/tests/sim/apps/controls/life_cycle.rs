@@ -58,6 +58,11 @@ fn the_status_is_true_and_a_cancellation_hits_only_its_runs() {
 }
 
 #[test]
+fn the_status_is_true_while_servers_forget_their_scripts() {
+    check(seeds(), |seed| random_jobs(seed).service("flusher", 1, super::flush_scripts)).unwrap();
+}
+
+#[test]
 fn a_replay_that_a_failover_undoes_does_not_stay_stalled() {
     random_jobs(58_100_107).run().unwrap();
 }
@@ -68,6 +73,7 @@ fn the_mutants_of_tracking_are_caught() {
     use flota_core::mutant::Mutant;
     super::assert_caught(Mutant::CancellationIgnored, random_jobs, "a cancelled run was started");
     super::assert_caught(Mutant::CancellationCoversName, random_jobs, "the status is not true");
+    super::assert_caught(Mutant::EndUnrecorded, random_jobs, "the status is not true");
     super::assert_caught(Mutant::OldRecordKept, random_jobs, "the status is not true");
 }
 

@@ -211,12 +211,19 @@ fn jobs_start_fairly_by_priority_in_order_and_within_limits() {
 }
 
 #[test]
+fn admission_holds_while_servers_forget_their_scripts() {
+    check(seeds(), |seed| busy_tenants(seed).service("flusher", 1, super::super::flush_scripts)).unwrap();
+}
+
+#[test]
 #[cfg(feature = "mutants")]
 fn the_mutants_of_admission_are_caught() {
     use flota_core::mutant::Mutant;
 
     use super::super::assert_caught;
     assert_caught(Mutant::TenantsShareQueue, busy_tenants, "small tenants were starved");
+    assert_caught(Mutant::TurnKept, busy_tenants, "small tenants were starved");
+    assert_caught(Mutant::OtherPermitsIgnored, busy_tenants, "a limit was exceeded");
     assert_caught(Mutant::PriorityIgnored, busy_tenants, "priority was lost");
     assert_caught(Mutant::PutBackOvertaken, busy_tenants, "a key lost its order");
     assert_caught(Mutant::TenantPermitsLocal, busy_tenants, "a limit was exceeded");

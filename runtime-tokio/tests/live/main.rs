@@ -60,6 +60,7 @@ mod replicated;
 mod retention;
 #[cfg(feature = "lists")]
 mod routing;
+mod script_cache;
 mod shapes;
 #[cfg(feature = "lists")]
 mod smoke;

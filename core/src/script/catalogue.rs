@@ -50,7 +50,7 @@ catalogue! {
         Dead: "dead" uses fold, payload, foreign, clock, dead_letter;
         Due: "due" uses namespace, memory;
         Ensure: "ensure" uses namespace, clock;
-        Leave: "leave";
+        Leave: "leave" uses delete_consumer;
         ListBack: "list_back";
         ListDelay: "list_delay" uses score;
         ListDue: "list_due";
@@ -60,7 +60,7 @@ catalogue! {
         Note: "note";
         Once: "once" uses namespace, memory;
         Put: "put";
-        Reap: "reap";
+        Reap: "reap" uses delete_consumer;
         Rejoin: "rejoin";
         Release: "release" uses turn_record;
         Renew: "renew";
@@ -140,7 +140,7 @@ catalogue! {
         QueueRemove: "queue_remove";
         RecordsGet: "records_get";
         RecordsPut: "records_put" uses run, record;
-        ReleaseBacklog: "release_backlog";
+        ReleaseBacklog: "release_backlog" uses delete_consumer;
         RemoveBacklog: "remove_backlog" uses payload, payload_trim;
         ReorderLock: "reorder_lock";
         Requests: "requests";

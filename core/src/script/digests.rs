@@ -11,7 +11,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "0a16627dea851e822332eec4bcc83255c0da7836", // Dead
     "fbeacfaeb38492a3c233b329b74928fcfa53fd7b", // Due
     "8d113ec776a767d281b3a8d2304610b9eb81e48d", // Ensure
-    "28631aea096b9dee109b60c16113a122bab2d287", // Leave
+    "571b66c57bd7e023a533457394950480dac86817", // Leave
     "09e0b043e55dcffaa1dd311a28fe043e13b9c637", // ListBack
     "aa10b4ec47d21f466830371a50da5f8c5f670f2d", // ListDelay
     "b578c9a29b3f87bd9683cef92dc91b4c320e5843", // ListDue
@@ -21,7 +21,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "b0349b3a7d253bbe0fa79ec4706bff63c645fd2b", // Note
     "b8afb176309532fd9b89b2899eb7b6a582d547ce", // Once
     "cdebfb8d884e1942b217282f45a3f9d7fc2a4095", // Put
-    "30c9b16370be8dc223ccde008926dea5449a85e0", // Reap
+    "2c1234e39422010059dee230f18226ab89d1ab46", // Reap
     "b5ec40bfc0220ea3c679c9710f0aa2cac4764ed5", // Rejoin
     "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53", // Release
     "852cf392361157adbabfb2b2a2649f849f0c888a", // Renew
@@ -84,7 +84,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "65418745c3a157608e6c68db290d52e4b3e68ab1", // QueueRemove
     "0e6d54535b604da8fb795608410e9fde95db7b05", // RecordsGet
     "3a5a39d69f5016ee6059b7de9a4fb9dfddec2f3b", // RecordsPut
-    "29b21bc1f5d25a0bd49c24e69b310590fdd83e61", // ReleaseBacklog
+    "6d656dd3d868955f391b516e257299756a078767", // ReleaseBacklog
     "4034054e5febc39706e99b9dc9c131ab1be5422a", // RemoveBacklog
     "473cea07f583c796ca00f4c1a27e30a23d11ed44", // ReorderLock
     "d4bbddc4d36452273d9e8f0138191b4ab561af35", // Requests

@@ -19,7 +19,7 @@ for _, k in ipairs(KEYS) do
   for _, c in ipairs(list) do
     local r = fields(c)
     if names[r.name] then
-      if r.pending == 0 then redis.call('XGROUP', 'DELCONSUMER', k, ARGV[1], r.name)
+      if r.pending == 0 then delete_consumer(k, ARGV[1], r.name)
       elseif r.name == '@waiting' then has_backlog = true
       elseif r.name == ARGV[2] then left = left + r.pending end
     end

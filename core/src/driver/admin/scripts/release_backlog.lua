@@ -6,7 +6,7 @@ for i = 2, #ARGV do
     for _, entry in ipairs(held) do
       redis.call('XCLAIM', KEYS[1], ARGV[i], '@free', 0, entry[1], 'RETRYCOUNT', entry[4], 'JUSTID')
     end
-    if #held < 1000 then redis.call('XGROUP', 'DELCONSUMER', KEYS[1], ARGV[i], ARGV[1]) end
+    if #held < 1000 then delete_consumer(KEYS[1], ARGV[i], ARGV[1]) end
   end
 end
 return 1

@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::task::password::without_line_end;
+use super::secret_file::without_line_end;
 use crate::config::{Config, ConfigError, Credentials, Discovery, Timing, redact};
 use crate::options::Options;
 use crate::parse::{boolean, listen_address};

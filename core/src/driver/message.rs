@@ -1,7 +1,7 @@
 //! The messages from handles to the driver, their results, and the queues that carry deliveries and events back.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::sync::Weak;
 use alloc::vec::Vec;
 use core::mem;
@@ -9,23 +9,22 @@ use core::net::SocketAddr;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
-use super::client::broadcast::ListenerQueue;
-use super::client::{BrokerInfo, CloseReport, Inspection};
+pub(crate) use self::listener::{HeardBatch, ListenerQueue};
 use super::controls::{self, Controlled, Fault, Pair};
-use super::health::Health;
 use super::inbox::{Inbox, Ticket, refresh, wake};
+use super::reports::{CloseReport, Health, Inspection, SendReport};
+use super::source::Source;
 use super::telemetry::Meter;
-use crate::call::{Answer, Ask, CallError, Serve};
+use crate::call::{Answer, Ask, CallError};
 use crate::diagnostic::{Diagnostic, SignatureRefusals};
 use crate::id::{DeliveryId, ListenerId, SubId};
-use crate::key::{APART, Key};
-use crate::list::ListSub;
-use crate::op::{Listen, Op, OpError, Outcome, Prefetch, RejectReason, Settled, Sub, Verdict};
+use crate::op::{Listen, Op, OpError, Outcome, Prefetch, RejectReason, Settled, Verdict};
 use crate::output::{BrokerEvent, Delivery, Gap, PartitionEvent, Warning};
 use crate::sync::{Arc, Mutex};
 use crate::time::Mono;
 use crate::topic::Trace;
 
+mod listener;
 #[cfg(all(test, loom))]
 mod loom;
 #[cfg(all(test, not(loom)))]
@@ -120,55 +119,6 @@ pub(crate) enum Decision {
     Skip,
 }
 
-/// The topic, list queue or service that a subscription consumes.
-#[derive(Clone, Debug)]
-pub(crate) enum Source {
-    Topic(Sub),
-    List(ListSub),
-    Service(Serve),
-}
-
-impl Source {
-    /// Describes the source for diagnostics.
-    pub(super) fn describe(&self) -> alloc::string::String {
-        match self {
-            Self::Topic(sub) => sub.describe(),
-            Self::List(sub) => alloc::format!("list {:?}", sub.list.name()),
-            Self::Service(serve) => alloc::format!("service {:?}", serve.service.name()),
-        }
-    }
-
-    /// The key whose age tells when a worker of this source last succeeded.
-    pub(super) fn success_key(&self) -> Key {
-        match self {
-            Self::Topic(sub) => alloc::format!("streaming:mq:lease:{}:{}:success", sub.topic.name(), sub.group),
-            Self::List(sub) => alloc::format!("{APART}{}:success", sub.list.queue().as_str()),
-            Self::Service(serve) => alloc::format!("streaming:mq:service:{}:success", serve.service.name()),
-        }
-        .into()
-    }
-
-    pub(super) fn handler_timeout(&self) -> Duration {
-        match self {
-            Self::Topic(sub) => sub.handler_timeout,
-            Self::List(sub) => sub.handler_timeout,
-            Self::Service(serve) => serve.handler_timeout,
-        }
-    }
-}
-
-impl From<Sub> for Source {
-    fn from(sub: Sub) -> Self {
-        Self::Topic(sub)
-    }
-}
-
-impl From<ListSub> for Source {
-    fn from(sub: ListSub) -> Self {
-        Self::List(sub)
-    }
-}
-
 /// The result of a [`Message`].
 #[derive(Debug)]
 pub(crate) enum Completion {
@@ -189,7 +139,7 @@ pub(crate) enum Completion {
     /// Settlements that ended subscriptions left unconfirmed.
     Unconfirmed(u64),
     /// `None` while the check is under way.
-    Verified(Option<super::SendReport>),
+    Verified(Option<SendReport>),
     /// The timer with this deadline has fired.
     Timer(Mono),
     /// A snapshot of the fleet and the counters.
@@ -552,92 +502,26 @@ impl<T: Skipped> Drop for Watcher<T> {
     }
 }
 
-/// The latest fleet snapshot, shared between the driver and the handles.
-#[derive(Debug)]
-pub(crate) struct FleetView {
-    state: Mutex<FleetState>,
-    pub(super) stores: Mutex<super::stores::Stores>,
-}
-
-#[derive(Debug)]
-struct FleetState {
-    brokers: Arc<Vec<BrokerInfo>>,
-    /// The wakers of waiting tasks, by [`Watch`] number.
-    waiting: BTreeMap<u64, Waker>,
-    last: u64,
-    ended: bool,
-}
-
-impl FleetView {
-    pub(super) fn new() -> Self {
-        let state = FleetState { brokers: Arc::new(Vec::new()), waiting: BTreeMap::new(), last: 0, ended: false };
-        Self { state: Mutex::new(state), stores: Mutex::new(Default::default()) }
-    }
-
-    /// The current snapshot. Snapshots are replaced, never modified.
-    pub(crate) fn brokers(&self) -> Arc<Vec<BrokerInfo>> {
-        Arc::clone(&self.state.lock().brokers)
-    }
-
-    /// Creates a handle for waiting until the fleet changes.
-    pub(crate) fn watch(&self) -> Watch<'_> {
-        let mut state = self.state.lock();
-        state.last += 1;
-        Watch { view: self, number: state.last }
-    }
-
-    pub(super) fn replace(&self, brokers: Vec<BrokerInfo>) {
-        let brokers = Arc::new(brokers);
-        let mut state = self.state.lock();
-        let old = mem::replace(&mut state.brokers, brokers);
-        let waiting = mem::take(&mut state.waiting);
-        drop(state);
-        drop(old);
-        waiting.into_values().for_each(Waker::wake);
-    }
-
-    pub(super) fn end(&self) {
-        let mut state = self.state.lock();
-        state.ended = true;
-        let waiting = mem::take(&mut state.waiting);
-        drop(state);
-        waiting.into_values().for_each(Waker::wake);
+impl Skipped for Diagnostic {
+    fn skipped(count: u64) -> Self {
+        Self::skipped(count)
     }
 }
 
-/// A wait for a fleet change. Dropping it removes its waker.
-pub(crate) struct Watch<'a> {
-    view: &'a FleetView,
-    number: u64,
-}
-
-impl Watch<'_> {
-    /// Returns `Ready(true)` once the fleet satisfies `wanted`, or `Ready(false)` if the driver stops first.
-    pub(crate) fn poll_until(&mut self, cx: &mut Context<'_>, wanted: impl Fn(&[BrokerInfo]) -> bool) -> Poll<bool> {
-        loop {
-            let seen = self.view.brokers();
-            // Called without the lock, because `wanted` may read the fleet itself or panic.
-            if wanted(&seen) {
-                return Poll::Ready(true);
-            }
-            let mut state = self.view.state.lock();
-            if !Arc::ptr_eq(&state.brokers, &seen) {
-                continue;
-            }
-            if state.ended {
-                return Poll::Ready(false);
-            }
-            let replaced = state.waiting.insert(self.number, cx.waker().clone());
-            drop(state);
-            drop(replaced);
-            return Poll::Pending;
+impl From<&FleetEvent> for Diagnostic {
+    fn from(event: &FleetEvent) -> Self {
+        match event {
+            FleetEvent::Broker(event) => event.as_ref().into(),
+            FleetEvent::Warning(warning) => warning.as_ref().into(),
+            FleetEvent::Partition(event) => event.as_ref().into(),
+            FleetEvent::Gap(gap) => gap.as_ref().into(),
+            FleetEvent::Skipped(count) => Self::skipped(*count),
         }
     }
 }
 
-impl Drop for Watch<'_> {
-    fn drop(&mut self) {
-        let removed = self.view.state.lock().waiting.remove(&self.number);
-        drop(removed);
+impl From<FleetEvent> for Diagnostic {
+    fn from(event: FleetEvent) -> Self {
+        Self::from(&event)
     }
 }

@@ -17,18 +17,19 @@ pub mod client;
 mod connect;
 mod connection;
 mod controls;
-mod diagnostics;
 mod env;
-mod health;
+mod error;
+mod fleet;
 #[cfg_attr(not(test), allow(dead_code, reason = "not every handle uses all of it"))]
 mod inbox;
 mod message;
 pub mod net;
 mod ready;
+mod reports;
 pub mod resp;
 mod secret_file;
 pub mod sockets;
-mod stores;
+mod source;
 mod task;
 mod telemetry;
 pub(crate) mod testing;
@@ -53,7 +54,7 @@ pub use alarm::{Alarm, Timer};
 #[doc(hidden)]
 pub use client::activity::Activity;
 pub use client::broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
-pub use client::error_kind::ErrorKind;
+pub use client::diagnostics::Diagnostics;
 pub use client::group::{Group, Subscription};
 pub use client::job::{Job, Receipt};
 #[cfg(feature = "serde")]
@@ -61,7 +62,6 @@ pub use client::json::{AnsweringJson, CallJsonError, Typed};
 #[cfg(feature = "lists")]
 pub use client::list::{List, Mail, Mails};
 pub use client::readiness::NoBrokerReady;
-pub use client::resends::SendReport;
 pub use client::run::{Batch, Batches, Cooperative, Each, InvalidRate, Run, Spawned, Stopper, Stopping};
 pub use client::sends::Sends;
 pub use client::service::{Answering, IntoAnswer, Request, Service};
@@ -72,9 +72,9 @@ pub use client::{BrokerInfo, Client, CloseReport, Error, FleetEvents, InUse, Ins
 pub use connect::{ConnectError, connect, connect_with, first_to_answer, identity};
 pub use connection::Connection;
 pub use controls::{InvalidSetting, Limit, Pool, Recurring, RecurringRun, Schedule};
-pub use diagnostics::Diagnostics;
-pub use health::{Health, HealthStatus};
+pub use error::ErrorKind;
 pub use message::FleetEvent;
+pub use reports::{Health, HealthStatus, SendReport};
 pub use task::turn::{Driver, Setup};
 #[cfg(feature = "conformance")]
 pub use testing::conformance;

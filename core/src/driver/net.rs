@@ -20,6 +20,9 @@ use crate::config::Endpoint;
 use crate::output::{Closed, ClosedReason};
 use crate::time::{Mono, Now};
 
+/// The least buffer space offered to one read.
+pub(crate) const READ: usize = 64 * 1024;
+
 /// A DNS lookup in progress; see [`Net::resolve`].
 pub type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 

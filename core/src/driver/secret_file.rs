@@ -87,3 +87,10 @@ impl SecretFile {
         }
     }
 }
+
+/// Editors and `echo` add line ends and blank lines. Spaces on the password's own line are kept, because they may belong to it.
+pub(crate) fn without_line_end(password: &str) -> &str {
+    let password = password.trim_start_matches('\u{feff}');
+    let text_end = password.trim_end().len();
+    password[text_end..].find(['\r', '\n']).map_or(password, |at| &password[..text_end + at])
+}

@@ -13,7 +13,7 @@ pub use socket2::SockRef;
 pub use self::descriptors::out_of_descriptors;
 pub(super) use self::descriptors::{describe, shortage};
 pub(super) use self::spare::SpareSockets;
-use super::client::SocketInfo;
+use super::reports::SocketInfo;
 use crate::config::Config;
 use crate::time::{Mono, Now, Wall};
 

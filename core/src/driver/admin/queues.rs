@@ -6,12 +6,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+#[cfg(feature = "lists")]
+use super::Access;
 use super::keys::Scan;
 use super::namespaces::Namespaces;
 use super::pipeline::try_all;
-#[cfg(feature = "lists")]
-use super::{Access, Admin};
 use super::{Broker, parse, words};
+#[cfg(feature = "lists")]
+use crate::driver::List;
 use crate::driver::client::Error;
 use crate::list::{Holds, ListSpec, PAGES_PER_TURN, PREFIX, parse_list};
 use crate::op::OpError;
@@ -53,18 +55,29 @@ pub(super) struct Lies {
 }
 
 #[cfg(feature = "lists")]
-impl Admin {
-    /// The number of messages waiting in a list queue on the available brokers.
-    pub(in crate::driver) async fn queue_length(&self, list: &ListSpec) -> Result<u64, Error> {
+impl List {
+    /// Returns the number of queued messages on all ready brokers. In-flight and delayed messages are not counted.
+    ///
+    /// # Errors
+    ///
+    /// If [no broker is available](crate::driver::Admin#unavailable-brokers), or a broker refuses the command.
+    pub async fn length(&self) -> Result<u64, Error> {
+        let list = &self.spec()?;
         let length =
             |broker: Broker| async move { broker.read(words(["LLEN", list.queue().as_str()]), parse::number).await };
-        Ok(self.scope(Access::Read).await?.each(length).await?.into_iter().fold(0, u64::saturating_add))
+        Ok(self.client.admin().scope(Access::Read).await?.each(length).await?.into_iter().fold(0, u64::saturating_add))
     }
 
-    /// Deletes the waiting and delayed messages of a list queue.
-    pub(in crate::driver) async fn clear_queue(&self, list: &ListSpec) -> Result<(), Error> {
+    /// Deletes the queued and delayed messages on all ready brokers. In-flight messages are kept.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSuchBroker`] if a broker was unavailable, after clearing the others; otherwise as for
+    /// [`length`](Self::length).
+    pub async fn clear(&self) -> Result<(), Error> {
+        let list = &self.spec()?;
         let command = ["DEL", list.queue().as_str(), list.delayed().as_str()];
-        let mut scope = self.scope(Access::Change).await?;
+        let mut scope = self.client.admin().scope(Access::Change).await?;
         scope.each(|broker| async move { broker.read(words(command), parse::any).await }).await?;
         scope.require_all()
     }

@@ -1,7 +1,5 @@
 //! Broadcast: publishing to a channel and subscribing to it.
 
-mod queue;
-
 use alloc::vec::Vec;
 use core::fmt;
 use core::future::poll_fn;
@@ -11,14 +9,12 @@ use core::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_core::Stream;
 
-use self::queue::Batch;
-pub(crate) use self::queue::ListenerQueue;
 use super::job::body_text;
 use super::sends::Sends;
 use super::topic::Topic;
 use super::verdict::Reject;
 use super::{Client, Error};
-use crate::driver::message::{Completion, Message as DriverMessage};
+use crate::driver::message::{Completion, HeardBatch, ListenerQueue, Message as DriverMessage};
 use crate::id::BrokerId;
 use crate::name::MessageId;
 use crate::op::{Listen, Stored};
@@ -225,7 +221,7 @@ pub struct Listener {
     channel: Arc<str>,
     queue: Arc<ListenerQueue>,
     /// The batch that is being delivered.
-    batch: Option<Batch>,
+    batch: Option<HeardBatch>,
 }
 
 impl Listener {
@@ -265,7 +261,7 @@ impl Stream for Listener {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Published>> {
         loop {
-            if let Some((read, index)) = self.batch.as_mut().and_then(Batch::next) {
+            if let Some((read, index)) = self.batch.as_mut().and_then(HeardBatch::next) {
                 let channel = Arc::clone(&self.channel);
                 return Poll::Ready(Some(Published { read, index, channel }));
             }

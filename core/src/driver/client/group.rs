@@ -16,7 +16,7 @@ use super::run::rate::{InvalidRate, Rate};
 use super::topic::Topic;
 use super::{Error, Stopped};
 use crate::driver::controls::Settings;
-use crate::driver::message::Source;
+use crate::driver::source::Source;
 use crate::op::{Mode, Order, Retry, Start, Sub};
 use crate::sync::Arc;
 

@@ -25,7 +25,7 @@ use super::sends::Sends;
 use super::verdict::IntoVerdict;
 use super::{Client, Error, Stopped, stored};
 use crate::config::Config;
-use crate::driver::message::Source;
+use crate::driver::source::Source;
 use crate::key::Key;
 use crate::list::{BadListName, ListSpec, ListSub, PREFIX, Push};
 use crate::name::MessageId;
@@ -103,7 +103,7 @@ impl Sender {
 #[derive(Clone, Debug)]
 #[must_use = "a list handle does nothing until you call `push`, `run` or `subscribe`"]
 pub struct List {
-    client: Client,
+    pub(in crate::driver) client: Client,
     name: Arc<str>,
     spec: Result<Arc<ListSpec>, BadListName>,
     from: Arc<str>,
@@ -319,27 +319,6 @@ impl List {
         self.handlers.plan(&self.client, self.sub(bounds.in_flight).map(Source::List), bounds, self.origin())
     }
 
-    /// Returns the number of queued messages on all ready brokers. In-flight and delayed messages are not counted.
-    ///
-    /// # Errors
-    ///
-    /// If [no broker is available](crate::driver::Admin#unavailable-brokers), or a broker refuses the command.
-    pub async fn length(&self) -> Result<u64, Error> {
-        let list = self.spec()?;
-        self.client.admin().queue_length(&list).await
-    }
-
-    /// Deletes the queued and delayed messages on all ready brokers. In-flight messages are kept.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::NoSuchBroker`] if a broker was unavailable, after clearing the others; otherwise as for
-    /// [`length`](Self::length).
-    pub async fn clear(&self) -> Result<(), Error> {
-        let list = self.spec()?;
-        self.client.admin().clear_queue(&list).await
-    }
-
     /// Returns the key of the Redis list that holds rejected messages on each broker. Only Flota uses this list,
     /// because `@imqueue/core` has no dead letters.
     ///
@@ -350,7 +329,7 @@ impl List {
         Ok(self.spec()?.rejected())
     }
 
-    fn spec(&self) -> Result<Arc<ListSpec>, Error> {
+    pub(in crate::driver) fn spec(&self) -> Result<Arc<ListSpec>, Error> {
         self.spec.clone().map_err(Error::ListName)
     }
 

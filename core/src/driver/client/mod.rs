@@ -3,7 +3,7 @@
 pub(super) mod activity;
 mod announcer;
 pub(super) mod broadcast;
-pub(super) mod error_kind;
+pub(super) mod diagnostics;
 pub(super) mod group;
 pub(super) mod job;
 #[cfg(feature = "serde")]
@@ -20,7 +20,6 @@ pub(super) mod verdict;
 pub(super) mod worker;
 
 use alloc::boxed::Box;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::future::poll_fn;
@@ -34,24 +33,22 @@ use super::admin;
 #[cfg(feature = "lists")]
 use super::client::list::Sender;
 use super::controls::{self, Controlled};
+pub use super::error::{Error, InUse, Stopped};
+pub use super::fleet::BrokerInfo;
+use super::fleet::FleetView;
 use super::inbox::{Credits, Handle, Inbox, Receipt, Submit, Ticket};
-use super::message::{Completion, Events, FleetEvent, FleetView, Mailbox, Message, Queue, Source, Watcher};
+use super::message::{Completion, Events, FleetEvent, Mailbox, Message, Queue, Watcher};
+pub use super::reports::{CloseReport, Inspection, SocketInfo};
+use super::source::Source;
 use super::telemetry::{HandlerSpans, Handling, OperationSpan, Spans};
-use crate::announce::Guid;
-use crate::call::{BadServiceName, CallError};
 use crate::command::Command;
-use crate::config::Endpoint;
 use crate::id::BrokerId;
-use crate::list::BadListName;
-use crate::op::{Call, Op, OpError, Outcome, PartitionsDiffer, Prefetch, RejectReason, Send, Stored};
+use crate::op::{Call, Op, Outcome, Prefetch, Send, Stored};
 use crate::options::Options;
-use crate::output::{Delivery, Unready};
+use crate::output::Delivery;
 use crate::reply::Reply;
 use crate::rng::Seed;
-use crate::stats::Stats;
 use crate::sync::Arc;
-use crate::time::Mono;
-use crate::topic::BadName;
 
 /// The grace period when the application drops a client or subscription without closing it.
 pub(super) const BACKGROUND_GRACE: Duration = Duration::from_secs(5);
@@ -412,182 +409,5 @@ impl Stream for FleetEvents {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<FleetEvent>> {
         self.0.poll_next(cx)
-    }
-}
-
-/// The state of one broker, as returned by [`Client::fleet`].
-#[derive(Clone, Debug)]
-pub struct BrokerInfo {
-    /// The id that messages and [`Client::command`] use for this broker.
-    pub id: BrokerId,
-    /// The GUID in the broker's latest announcement, or `None` for a configured broker.
-    pub guid: Option<Guid>,
-    /// The broker's address.
-    pub address: Endpoint,
-    /// Whether the broker can receive messages.
-    pub ready: bool,
-    /// Why the broker is not ready, if known.
-    pub unready: Option<Unready>,
-    /// Whether the broker is leaving the fleet. Consumers read it until it is empty.
-    pub leaving: bool,
-    /// The number of announcements accepted from this broker.
-    pub announcements: u64,
-    /// When the broker joined the fleet, on the driver's monotonic clock.
-    pub joined: Mono,
-    /// Whether the broker was configured rather than discovered.
-    pub is_static: bool,
-}
-
-/// A snapshot of a client, returned by [`Client::inspect`].
-#[derive(Clone, Debug)]
-pub struct Inspection {
-    /// The brokers in the fleet.
-    pub fleet: Vec<BrokerInfo>,
-    /// Counters since the client started.
-    pub stats: Stats,
-    /// The UDP socket that receives announcements, if there is one.
-    pub socket: Option<SocketInfo>,
-    /// How many times the driver task has been woken.
-    pub turns: u64,
-    /// When the snapshot was taken, on the driver's monotonic clock.
-    pub at: Mono,
-}
-
-/// Operating system statistics for the UDP socket that receives announcements.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SocketInfo {
-    /// The size of the receive buffer in bytes, as the operating system reports it.
-    pub receive_buffer_bytes: usize,
-    /// Datagrams dropped because the buffer was full, or `None` if the operating system does not report them.
-    pub dropped: Option<u64>,
-}
-
-/// The result of [`Client::close`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CloseReport {
-    /// Work that did not finish after closing began: operations that failed or were refused, messages still being handled
-    /// when the grace period ended, settlements that their broker did not confirm, and sends that a failover may have lost.
-    pub failed: u64,
-}
-
-/// The error of a client operation. [`kind`](Self::kind) classifies it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Error {
-    /// The topic or channel name is invalid. Nothing was sent.
-    Name(BadName),
-    /// The list queue name is invalid. Nothing was sent.
-    ListName(BadListName),
-    /// The service name is invalid. Nothing was sent.
-    ServiceName(BadServiceName),
-    /// The client refused the operation, for example because a body is too large. Nothing was sent.
-    Rejected(RejectReason),
-    /// The client accepted the operation, but it failed. The [`OpError`] tells whether it may have taken effect.
-    Op(OpError),
-    /// A call to a service failed.
-    Call(CallError),
-    /// A value could not be serialized as JSON; holds the encoder's message. Nothing was sent.
-    Encode(String),
-    /// The change would reduce a topic's partition count. Nothing was changed.
-    Shrinks(Box<PartitionsDiffer>),
-    /// The topic or group has active consumers. Nothing was changed.
-    InUse(Box<InUse>),
-    /// No ready broker has the consumer group. Nothing was changed.
-    NoGroup {
-        /// The topic's name.
-        topic: String,
-        /// The group's name.
-        group: String,
-    },
-    /// A required broker is unavailable or not in the fleet. A fleet-wide change was still applied to the other
-    /// brokers.
-    NoSuchBroker(Endpoint),
-    /// The broker cannot be drained, because every other broker is unavailable or draining.
-    LastBroker(Endpoint),
-    /// The broker is no longer draining: the drain was cancelled or the broker lost its data.
-    NotDraining(Endpoint),
-    /// A drain cannot move the messages of this topic, because no other broker has free memory.
-    NoRoom(Arc<str>),
-    /// The client was closed, or its driver task has stopped. An operation in progress may have taken effect.
-    Stopped,
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Name(why) => why.fmt(f),
-            Self::ListName(why) => why.fmt(f),
-            Self::ServiceName(why) => why.fmt(f),
-            Self::Call(why) => why.fmt(f),
-            Self::Rejected(why) => why.fmt(f),
-            Self::Op(why) => why.fmt(f),
-            Self::Encode(why) => write!(f, "cannot encode the value as JSON: {why}"),
-            Self::Shrinks(why) => {
-                let PartitionsDiffer { topic, broker, ours, theirs } = &**why;
-                write!(f, "topic {topic} has {theirs} partitions on {broker} and cannot shrink to {ours}")
-            }
-            Self::InUse(why) => why.fmt(f),
-            Self::NoGroup { topic, group } => {
-                write!(f, "group {group} of topic {topic} was not found on any available broker")
-            }
-            Self::NoSuchBroker(broker) => write!(f, "broker {broker} is unavailable or not a member of the fleet"),
-            Self::LastBroker(broker) => {
-                write!(
-                    f,
-                    "cannot drain {broker}: it is the last broker that accepts messages; add another broker first"
-                )
-            }
-            Self::NotDraining(broker) => {
-                write!(f, "{broker} is no longer draining: the drain was cancelled or the broker lost its data")
-            }
-            Self::NoRoom(topic) => write!(
-                f,
-                "no other broker has memory left for the messages of topic {topic}; free memory or add a broker"
-            ),
-            Self::Stopped => Stopped.fmt(f),
-        }
-    }
-}
-
-/// The active consumers that prevented a change; see [`Error::InUse`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InUse {
-    /// The topic's name.
-    pub topic: String,
-    /// The group and name of each consumer.
-    pub consumers: Vec<(String, String)>,
-}
-
-impl fmt::Display for InUse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Keeps the message to about one line.
-        const MAX_LISTED: usize = 5;
-        write!(f, "{} is being consumed by ", self.topic)?;
-        for (n, (group, name)) in self.consumers.iter().take(MAX_LISTED).enumerate() {
-            write!(f, "{}{name} (group {group})", if n > 0 { ", " } else { "" })?;
-        }
-        match self.consumers.len().saturating_sub(MAX_LISTED) {
-            0 => Ok(()),
-            more => write!(f, " and {more} more"),
-        }
-    }
-}
-
-impl core::error::Error for Error {}
-
-/// The error returned when the client was closed, or its driver task has stopped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stopped;
-
-impl fmt::Display for Stopped {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the client was closed, or its driver task has stopped")
-    }
-}
-
-impl core::error::Error for Stopped {}
-
-impl From<Stopped> for Error {
-    fn from(_: Stopped) -> Self {
-        Self::Stopped
     }
 }

@@ -4,34 +4,10 @@ use core::time::Duration;
 
 use super::{Client, Stopped};
 use crate::driver::message::{Completion, Message};
+use crate::driver::reports::SendReport;
 
 /// How often [`Client::verify_sends`] asks the driver whether the check is over.
 const POLL: Duration = Duration::from_millis(5);
-
-/// The confirmed sends of a client that may not be stored exactly once. Returned by [`Client::verify_sends`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SendReport {
-    repeated: u64,
-    possibly_lost: u64,
-}
-
-impl SendReport {
-    pub(crate) fn new((repeated, possibly_lost): (u64, u64)) -> Self {
-        Self { repeated, possibly_lost }
-    }
-
-    /// The messages that were sent again after a lost confirmation or a failover, and may be stored twice.
-    #[must_use]
-    pub fn repeated(&self) -> u64 {
-        self.repeated
-    }
-
-    /// The confirmed messages that a failover may have lost, and that were not stored again.
-    #[must_use]
-    pub fn possibly_lost(&self) -> u64 {
-        self.possibly_lost
-    }
-}
 
 impl Client {
     /// Waits until the messages confirmed so far are not threatened by a failover in progress, and returns the totals

@@ -5,9 +5,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::task::{Context, Poll};
 
-use super::{Events, FleetEvent, FleetView, Message, Queue, Watcher};
+use super::{Events, FleetEvent, Message, Queue, Watcher};
 use crate::config::Endpoint;
 use crate::driver::client::BrokerInfo;
+use crate::driver::fleet::FleetView;
 use crate::driver::testing::fake::Wakes;
 use crate::id::{BrokerId, DeliveryId, Id, SubId};
 use crate::output::{Delivery, Warning};

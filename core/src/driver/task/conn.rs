@@ -11,7 +11,7 @@ use core::task::{Context, Poll, ready};
 use std::io;
 
 use crate::command::Command;
-use crate::driver::net::{Net, Stream};
+use crate::driver::net::{Net, READ, Stream};
 use crate::driver::resp::{Limits, Scan, Writer};
 use crate::driver::tls::{Session, TlsStream};
 use crate::id::ConnId;
@@ -32,8 +32,6 @@ const BUSY: usize = 16;
 /// A partly written command of at least this size shows that the connection is alive. The socket buffer takes smaller
 /// commands even if the server is frozen, so their short writes must not postpone the response timeout.
 const LARGE: usize = 4 * 1024;
-/// The least buffer space offered to one read.
-pub(crate) const READ: usize = 64 * 1024;
 /// The most reads from one connection per round, for fairness to the others.
 const READS: usize = 16;
 /// An empty buffer with a larger capacity is freed.

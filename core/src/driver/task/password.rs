@@ -20,7 +20,7 @@ pub(super) use self::table::Passwords;
 use crate::config::{ConfigError, Credentials, Endpoint};
 use crate::diagnostic::Diagnostic;
 use crate::diagnostic::remedy::{CALLBACK_FAILED, NO_PASSWORD_FILE};
-use crate::driver::secret_file::SecretFile;
+use crate::driver::secret_file::{SecretFile, without_line_end};
 use crate::engine::{DialStage, Engine};
 use crate::id::ConnId;
 use crate::options::{Callback, PendingCredentials};
@@ -168,11 +168,4 @@ impl Password {
 fn parse(user: &str, file: &SecretFile) -> Result<Credentials, ConfigError> {
     let text = core::str::from_utf8(file.contents()).map_err(|_| file.error("the file is not UTF-8"))?;
     Ok(Credentials { user: user.into(), password: without_line_end(text).into() })
-}
-
-/// Editors and `echo` add line ends and blank lines. Spaces on the password's own line are kept, because they may belong to it.
-pub(crate) fn without_line_end(password: &str) -> &str {
-    let password = password.trim_start_matches('\u{feff}');
-    let text_end = password.trim_end().len();
-    password[text_end..].find(['\r', '\n']).map_or(password, |at| &password[..text_end + at])
 }

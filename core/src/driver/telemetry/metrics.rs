@@ -46,7 +46,7 @@ pub(crate) use self::operations::Started;
 pub(crate) use self::subscription::{HandlerTimer, Meter};
 use self::subscription::{ListenerSeries, SubscriptionSeries};
 use crate::call::Ask;
-use crate::driver::message::Source;
+use crate::driver::source::Source;
 use crate::engine::Engine;
 use crate::id::{ListenerId, SubId};
 use crate::op::Op;

@@ -1,7 +1,7 @@
 //! Stands in for the module `metrics` when that feature is off. Every type is empty, and every method does nothing.
 
 use crate::call::Ask;
-use crate::driver::message::Source;
+use crate::driver::source::Source;
 use crate::engine::Engine;
 use crate::id::{ListenerId, SubId};
 use crate::op::Op;

@@ -13,8 +13,9 @@ use tracing::field::{Empty, display};
 
 use crate::call::{Answer, CallError};
 use crate::config::Endpoint;
-use crate::driver::client::Error;
-use crate::driver::message::{FleetView, Source};
+use crate::driver::error::Error;
+use crate::driver::fleet::FleetView;
+use crate::driver::source::Source;
 use crate::id::BrokerId;
 use crate::op::{Op, OpError, Stored, Verdict};
 use crate::options::{Options, SharedPropagator};

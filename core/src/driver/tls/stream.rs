@@ -17,8 +17,7 @@ use rustls::ClientConnection;
 use super::connector::Session;
 use super::expiry::Recorder;
 use super::explain;
-use crate::driver::net::{DialError, Stream};
-use crate::driver::task::conn::READ;
+use crate::driver::net::{DialError, READ, Stream};
 
 pub(in crate::driver) struct TlsStream<S: Stream> {
     socket: S,

@@ -8,7 +8,8 @@ use super::rate::{Pace, Pacer, Rate, update_prefetch};
 use crate::driver::client::group::Plan;
 use crate::driver::client::job::{Job, Origin};
 use crate::driver::client::{Client, Error, Feed};
-use crate::driver::message::{Message, Source};
+use crate::driver::message::Message;
+use crate::driver::source::Source;
 use crate::op::Prefetch;
 use crate::sync::Arc;
 

@@ -7,9 +7,9 @@ use super::Front;
 use super::subscribers::Kind;
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::CloseReport;
-use crate::driver::client::resends::SendReport;
 use crate::driver::inbox::Ticket;
 use crate::driver::message::Completion;
+use crate::driver::reports::SendReport;
 use crate::engine::Engine;
 use crate::time::{Mono, Now};
 

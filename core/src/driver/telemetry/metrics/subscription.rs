@@ -15,7 +15,7 @@ use super::sampler::{Rank, Sampler};
 use super::series::{
     self, ACKNOWLEDGED, CLAIMED, CONSUMED, DEAD_LETTERED, GaugeShare, HANDLER_DURATION, IN_FLIGHT, LEASES_HELD, RETRIED,
 };
-use crate::driver::message::Source;
+use crate::driver::source::Source;
 use crate::op::Mode;
 use crate::session::{Counted, Holdings, Tally};
 

@@ -34,13 +34,13 @@ struct State {
 }
 
 /// A batch whose messages are delivered one at a time.
-pub(super) struct Batch {
+pub(crate) struct HeardBatch {
     read: Arc<output::Heard>,
     next: u32,
 }
 
-impl Batch {
-    pub(super) fn next(&mut self) -> Option<(Arc<output::Heard>, usize)> {
+impl HeardBatch {
+    pub(crate) fn next(&mut self) -> Option<(Arc<output::Heard>, usize)> {
         if self.next == self.read.count {
             return None;
         }
@@ -49,17 +49,17 @@ impl Batch {
         Some((Arc::clone(&self.read), index as usize))
     }
 
-    pub(super) fn len(&self) -> u32 {
+    pub(crate) fn len(&self) -> u32 {
         self.read.count
     }
 
-    pub(super) fn remaining(&self) -> u32 {
+    pub(crate) fn remaining(&self) -> u32 {
         self.read.count - self.next
     }
 }
 
 impl ListenerQueue {
-    pub(super) fn new(capacity: u32, drop_oldest: bool) -> Arc<Self> {
+    pub(crate) fn new(capacity: u32, drop_oldest: bool) -> Arc<Self> {
         let state = State {
             listener: None,
             batches: VecDeque::new(),
@@ -82,11 +82,11 @@ impl ListenerQueue {
     /// stream.
     ///
     /// The second value, if any, is a count of consumed messages to report to the engine, which then reads more.
-    pub(super) fn poll_batch(
+    pub(crate) fn poll_batch(
         &self,
         cx: &mut Context<'_>,
         used: u32,
-    ) -> (Poll<Option<Batch>>, Option<(ListenerId, u32)>) {
+    ) -> (Poll<Option<HeardBatch>>, Option<(ListenerId, u32)>) {
         let mut state = self.state.lock();
         if !state.drop_oldest {
             state.taken = state.taken.saturating_add(used);
@@ -97,7 +97,7 @@ impl ListenerQueue {
         let taken = state.listener.filter(|_| is_due).map(|listener| (listener, mem::take(&mut state.taken)));
         if let Some(next) = next {
             state.waiting -= u64::from(next.count);
-            return (Poll::Ready(Some(Batch { read: Arc::new(next), next: 0 })), taken);
+            return (Poll::Ready(Some(HeardBatch { read: Arc::new(next), next: 0 })), taken);
         }
         if state.ended {
             return (Poll::Ready(None), taken);
@@ -108,16 +108,16 @@ impl ListenerQueue {
         (Poll::Pending, taken)
     }
 
-    pub(super) fn lag(&self) -> u64 {
+    pub(crate) fn lag(&self) -> u64 {
         let state = self.state.lock();
         state.waiting.saturating_add(state.behind)
     }
 
-    pub(super) fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         self.state.lock().dropped
     }
 
-    pub(super) fn gaps(&self) -> u64 {
+    pub(crate) fn gaps(&self) -> u64 {
         self.state.lock().gaps
     }
 

@@ -1,4 +1,4 @@
-//! Delivers diagnostics to `tracing` and to the client's streams.
+//! Delivers diagnostics to `tracing` and to the client's streams, and reports the client's health.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -10,10 +10,11 @@ use core::time::Duration;
 
 use futures_core::Stream;
 
-use super::client::{Client, Stopped};
-use super::message::{Completion, Events, FleetEvent, Message, Skipped, Watcher};
+use super::{Client, Stopped};
 use crate::diagnostic::{Diagnostic, Level, SignatureRefusals};
-use crate::engine::Engine;
+use crate::driver::message::{Completion, Events, FleetEvent, Message, Skipped, Watcher};
+use crate::driver::reports::{Health, HealthStatus};
+use crate::engine::{Engine, Obstacles};
 use crate::options::Options;
 use crate::output::Warning;
 use crate::sync::Arc;
@@ -72,6 +73,30 @@ impl Client {
         }
     }
 
+    /// Reports whether this client can send and consume, and if not, why. It sends no command to a broker.
+    ///
+    /// An idle topic, a paused group, a rate-limited consumer and a member of an exclusive group that owns no partition
+    /// are healthy.
+    ///
+    /// Call it regularly, as a probe does: the time for which the application has taken no message is measured from the
+    /// first call that saw a message waiting. The driver task answers the call, so apply a timeout to detect a blocked
+    /// runtime.
+    ///
+    /// ```
+    /// # async fn example(client: flota_core::driver::Client) {
+    /// let health = client.health().await;
+    /// let status_code = if health.is_ready() { 200 } else { 503 };
+    /// println!("{status_code} {health}");
+    /// # }
+    /// ```
+    pub async fn health(&self) -> Health {
+        if let Ok(Completion::Health(health)) = self.inbox().push_with_ticket(Message::Health).await {
+            return health;
+        }
+        let stopped = Diagnostic::warning("client_stopped", "the client was closed, or its driver task has stopped");
+        Health::new(Obstacles::default(), [(HealthStatus::Failed, stopped.with_remedy("restart the process"))])
+    }
+
     /// Reports a diagnostic that arose outside the engine.
     pub(crate) fn report(&self, diagnostic: Diagnostic) {
         let _ = self.inbox().push(Message::Report(diagnostic.into()));
@@ -99,32 +124,8 @@ impl Stream for Diagnostics {
     }
 }
 
-impl Skipped for Diagnostic {
-    fn skipped(count: u64) -> Self {
-        Self::skipped(count)
-    }
-}
-
-impl From<&FleetEvent> for Diagnostic {
-    fn from(event: &FleetEvent) -> Self {
-        match event {
-            FleetEvent::Broker(event) => event.as_ref().into(),
-            FleetEvent::Warning(warning) => warning.as_ref().into(),
-            FleetEvent::Partition(event) => event.as_ref().into(),
-            FleetEvent::Gap(gap) => gap.as_ref().into(),
-            FleetEvent::Skipped(count) => Self::skipped(*count),
-        }
-    }
-}
-
-impl From<FleetEvent> for Diagnostic {
-    fn from(event: FleetEvent) -> Self {
-        Self::from(&event)
-    }
-}
-
 /// The driver's end of all diagnostic streams.
-pub(super) struct Reporter {
+pub(crate) struct Reporter {
     tracing: bool,
     namespace: Option<String>,
     watchers: Vec<Watcher<Diagnostic>>,
@@ -135,18 +136,18 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(options: &Options) -> Self {
+    pub(crate) fn new(options: &Options) -> Self {
         let (tracing, namespace) = (options.settings().tracing, options.settings().namespace.clone());
         Self { tracing, namespace, watchers: Vec::new(), early: Some(VecDeque::new()), refusals: VecDeque::new() }
     }
 
-    pub(super) fn watch(&mut self, watcher: Watcher<Diagnostic>) {
+    pub(crate) fn watch(&mut self, watcher: Watcher<Diagnostic>) {
         self.watchers.retain(Watcher::has_audience);
         self.early.take().into_iter().flatten().for_each(|diagnostic| watcher.push(diagnostic));
         self.watchers.push(watcher);
     }
 
-    pub(super) fn report_event(&mut self, event: &FleetEvent, engine: &Engine, now: Mono) {
+    pub(crate) fn report_event(&mut self, event: &FleetEvent, engine: &Engine, now: Mono) {
         let mut diagnostic = Diagnostic::from(event);
         if let FleetEvent::Warning(warning) = event
             && let Warning::Refused { broker, error, .. } = warning.as_ref()
@@ -170,7 +171,7 @@ impl Reporter {
         self.report(&diagnostic);
     }
 
-    pub(super) fn report(&mut self, diagnostic: &Diagnostic) {
+    pub(crate) fn report(&mut self, diagnostic: &Diagnostic) {
         let in_namespace = self.namespace.as_ref().map(|name| diagnostic.clone().in_namespace(name));
         let diagnostic = in_namespace.as_ref().unwrap_or(diagnostic);
         if self.tracing {

@@ -1,11 +1,139 @@
-//! The classification of the client's errors.
+//! The client's errors, and their classification.
 
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 
-use super::Error;
-use crate::call::CallError;
-use crate::op::{NotSent, OpError, RejectReason};
+use crate::call::{BadServiceName, CallError};
+use crate::config::Endpoint;
+use crate::list::BadListName;
+use crate::op::{NotSent, OpError, PartitionsDiffer, RejectReason};
 use crate::reply::ErrorClass;
+use crate::sync::Arc;
+use crate::topic::BadName;
+
+/// The error of a client operation. [`kind`](Self::kind) classifies it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Error {
+    /// The topic or channel name is invalid. Nothing was sent.
+    Name(BadName),
+    /// The list queue name is invalid. Nothing was sent.
+    ListName(BadListName),
+    /// The service name is invalid. Nothing was sent.
+    ServiceName(BadServiceName),
+    /// The client refused the operation, for example because a body is too large. Nothing was sent.
+    Rejected(RejectReason),
+    /// The client accepted the operation, but it failed. The [`OpError`] tells whether it may have taken effect.
+    Op(OpError),
+    /// A call to a service failed.
+    Call(CallError),
+    /// A value could not be serialized as JSON; holds the encoder's message. Nothing was sent.
+    Encode(String),
+    /// The change would reduce a topic's partition count. Nothing was changed.
+    Shrinks(Box<PartitionsDiffer>),
+    /// The topic or group has active consumers. Nothing was changed.
+    InUse(Box<InUse>),
+    /// No ready broker has the consumer group. Nothing was changed.
+    NoGroup {
+        /// The topic's name.
+        topic: String,
+        /// The group's name.
+        group: String,
+    },
+    /// A required broker is unavailable or not in the fleet. A fleet-wide change was still applied to the other
+    /// brokers.
+    NoSuchBroker(Endpoint),
+    /// The broker cannot be drained, because every other broker is unavailable or draining.
+    LastBroker(Endpoint),
+    /// The broker is no longer draining: the drain was cancelled or the broker lost its data.
+    NotDraining(Endpoint),
+    /// A drain cannot move the messages of this topic, because no other broker has free memory.
+    NoRoom(Arc<str>),
+    /// The client was closed, or its driver task has stopped. An operation in progress may have taken effect.
+    Stopped,
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Name(why) => why.fmt(f),
+            Self::ListName(why) => why.fmt(f),
+            Self::ServiceName(why) => why.fmt(f),
+            Self::Call(why) => why.fmt(f),
+            Self::Rejected(why) => why.fmt(f),
+            Self::Op(why) => why.fmt(f),
+            Self::Encode(why) => write!(f, "cannot encode the value as JSON: {why}"),
+            Self::Shrinks(why) => {
+                let PartitionsDiffer { topic, broker, ours, theirs } = &**why;
+                write!(f, "topic {topic} has {theirs} partitions on {broker} and cannot shrink to {ours}")
+            }
+            Self::InUse(why) => why.fmt(f),
+            Self::NoGroup { topic, group } => {
+                write!(f, "group {group} of topic {topic} was not found on any available broker")
+            }
+            Self::NoSuchBroker(broker) => write!(f, "broker {broker} is unavailable or not a member of the fleet"),
+            Self::LastBroker(broker) => {
+                write!(
+                    f,
+                    "cannot drain {broker}: it is the last broker that accepts messages; add another broker first"
+                )
+            }
+            Self::NotDraining(broker) => {
+                write!(f, "{broker} is no longer draining: the drain was cancelled or the broker lost its data")
+            }
+            Self::NoRoom(topic) => write!(
+                f,
+                "no other broker has memory left for the messages of topic {topic}; free memory or add a broker"
+            ),
+            Self::Stopped => Stopped.fmt(f),
+        }
+    }
+}
+
+impl core::error::Error for Error {}
+
+/// The active consumers that prevented a change; see [`Error::InUse`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InUse {
+    /// The topic's name.
+    pub topic: String,
+    /// The group and name of each consumer.
+    pub consumers: Vec<(String, String)>,
+}
+
+impl fmt::Display for InUse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Keeps the message to about one line.
+        const MAX_LISTED: usize = 5;
+        write!(f, "{} is being consumed by ", self.topic)?;
+        for (n, (group, name)) in self.consumers.iter().take(MAX_LISTED).enumerate() {
+            write!(f, "{}{name} (group {group})", if n > 0 { ", " } else { "" })?;
+        }
+        match self.consumers.len().saturating_sub(MAX_LISTED) {
+            0 => Ok(()),
+            more => write!(f, " and {more} more"),
+        }
+    }
+}
+
+/// The error returned when the client was closed, or its driver task has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stopped;
+
+impl fmt::Display for Stopped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the client was closed, or its driver task has stopped")
+    }
+}
+
+impl core::error::Error for Stopped {}
+
+impl From<Stopped> for Error {
+    fn from(_: Stopped) -> Self {
+        Self::Stopped
+    }
+}
 
 /// The cause of an [`Error`], in the same terms for sends, calls and administration. An error keeps its kind in later releases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -152,14 +280,10 @@ fn of_refusal(class: ErrorClass) -> ErrorKind {
 
 #[cfg(test)]
 mod tests {
-    use alloc::boxed::Box;
-
     use super::*;
     use crate::call::Failed;
-    use crate::config::Endpoint;
     use crate::reply::ErrorReply;
     use crate::send::Refused;
-    use crate::topic::BadName;
 
     #[test]
     fn codes_and_effects_are_stable() {

@@ -1,43 +1,15 @@
-//! [`Health`]: whether a client does its work, for liveness and readiness probes.
-
-mod handlers;
+//! What the driver task reports about its client: health, counters and unfinished work.
 
 use alloc::vec::Vec;
 use core::fmt;
 
-pub(super) use self::handlers::HandlerWatch;
-use super::client::Client;
-use super::message::{Completion, Message};
+use super::fleet::BrokerInfo;
 use crate::diagnostic::Diagnostic;
 use crate::engine::Obstacles;
+use crate::stats::Stats;
+use crate::time::Mono;
 
-impl Client {
-    /// Reports whether this client can send and consume, and if not, why. It sends no command to a broker.
-    ///
-    /// An idle topic, a paused group, a rate-limited consumer and a member of an exclusive group that owns no partition
-    /// are healthy.
-    ///
-    /// Call it regularly, as a probe does: the time for which the application has taken no message is measured from the
-    /// first call that saw a message waiting. The driver task answers the call, so apply a timeout to detect a blocked
-    /// runtime.
-    ///
-    /// ```
-    /// # async fn example(client: flota_core::driver::Client) {
-    /// let health = client.health().await;
-    /// let status_code = if health.is_ready() { 200 } else { 503 };
-    /// println!("{status_code} {health}");
-    /// # }
-    /// ```
-    pub async fn health(&self) -> Health {
-        if let Ok(Completion::Health(health)) = self.inbox().push_with_ticket(Message::Health).await {
-            return health;
-        }
-        let stopped = Diagnostic::warning("client_stopped", "the client was closed, or its driver task has stopped");
-        Health::new(Obstacles::default(), [(HealthStatus::Failed, stopped.with_remedy("restart the process"))])
-    }
-}
-
-/// The result of [`Client::health`]. `Display` gives the status, followed by one line per reason.
+/// The result of [`Client::health`](super::Client::health). `Display` gives the status, followed by one line per reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
     status: HealthStatus,
@@ -124,5 +96,62 @@ impl fmt::Display for HealthStatus {
             Self::NotReady => "not ready",
             Self::Failed => "failed",
         })
+    }
+}
+
+/// A snapshot of a client, returned by [`Client::inspect`](super::Client::inspect).
+#[derive(Clone, Debug)]
+pub struct Inspection {
+    /// The brokers in the fleet.
+    pub fleet: Vec<BrokerInfo>,
+    /// Counters since the client started.
+    pub stats: Stats,
+    /// The UDP socket that receives announcements, if there is one.
+    pub socket: Option<SocketInfo>,
+    /// How many times the driver task has been woken.
+    pub turns: u64,
+    /// When the snapshot was taken, on the driver's monotonic clock.
+    pub at: Mono,
+}
+
+/// Operating system statistics for the UDP socket that receives announcements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SocketInfo {
+    /// The size of the receive buffer in bytes, as the operating system reports it.
+    pub receive_buffer_bytes: usize,
+    /// Datagrams dropped because the buffer was full, or `None` if the operating system does not report them.
+    pub dropped: Option<u64>,
+}
+
+/// The result of [`Client::close`](super::Client::close).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CloseReport {
+    /// Work that did not finish after closing began: operations that failed or were refused, messages still being handled
+    /// when the grace period ended, settlements that their broker did not confirm, and sends that a failover may have lost.
+    pub failed: u64,
+}
+
+/// The confirmed sends of a client that may not be stored exactly once. Returned by [`Client::verify_sends`](super::Client::verify_sends).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SendReport {
+    repeated: u64,
+    possibly_lost: u64,
+}
+
+impl SendReport {
+    pub(crate) fn new((repeated, possibly_lost): (u64, u64)) -> Self {
+        Self { repeated, possibly_lost }
+    }
+
+    /// The messages that were sent again after a lost confirmation or a failover, and may be stored twice.
+    #[must_use]
+    pub fn repeated(&self) -> u64 {
+        self.repeated
+    }
+
+    /// The confirmed messages that a failover may have lost, and that were not stored again.
+    #[must_use]
+    pub fn possibly_lost(&self) -> u64 {
+        self.possibly_lost
     }
 }

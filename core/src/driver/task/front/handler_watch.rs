@@ -5,9 +5,9 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::HealthStatus;
 use crate::diagnostic::Diagnostic;
 use crate::driver::message::{Queue, Unattended};
+use crate::driver::reports::HealthStatus;
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};
 use crate::machine::consumer::JobName;
@@ -26,7 +26,7 @@ const TIMEOUT_REMEDY: &str = "check the services that the handler calls, raise `
     handlers wait for one another";
 
 /// The progress of the handlers of all subscriptions.
-pub(in crate::driver) struct HandlerWatch {
+pub(super) struct HandlerWatch {
     subscriptions: BTreeMap<SubId, Watched>,
     /// Only subscriptions whose last handler timed out, so that other verdicts cost one comparison.
     timeouts: BTreeMap<SubId, Timeouts>,
@@ -51,12 +51,12 @@ struct Timeouts {
 }
 
 impl HandlerWatch {
-    pub(in crate::driver) fn new(options: &Options) -> Self {
+    pub(super) fn new(options: &Options) -> Self {
         let max_poll_interval = options.settings().max_poll_interval;
         Self { subscriptions: BTreeMap::new(), timeouts: BTreeMap::new(), max_poll_interval }
     }
 
-    pub(in crate::driver) fn add(&mut self, sub: SubId, source: &str, queue: &Arc<Queue>, handler_timeout: Duration) {
+    pub(super) fn add(&mut self, sub: SubId, source: &str, queue: &Arc<Queue>, handler_timeout: Duration) {
         let limit = handler_timeout.saturating_add(MARGIN);
         let watched = Watched {
             source: source.into(),
@@ -70,13 +70,13 @@ impl HandlerWatch {
     }
 
     /// Stops watching a subscription that is ending. Its application no longer has to take messages.
-    pub(in crate::driver) fn remove(&mut self, sub: SubId) {
+    pub(super) fn remove(&mut self, sub: SubId) {
         self.subscriptions.remove(&sub);
         self.timeouts.remove(&sub);
     }
 
     /// Records a timeout. Returns a warning unless there is a recent one.
-    pub(in crate::driver) fn on_timeout(&mut self, sub: SubId, job: Option<&JobName>, now: Mono) -> Option<Diagnostic> {
+    pub(super) fn on_timeout(&mut self, sub: SubId, job: Option<&JobName>, now: Mono) -> Option<Diagnostic> {
         let watched = self.subscriptions.get_mut(&sub)?;
         let timeouts = self.timeouts.entry(sub).or_insert(Timeouts { count: 0, last: now });
         *timeouts = Timeouts { count: timeouts.count.saturating_add(1), last: now };
@@ -94,7 +94,7 @@ impl HandlerWatch {
     }
 
     /// A handler that reports progress is not stuck, even if it keeps the application from taking messages.
-    pub(in crate::driver) fn on_progress(&mut self, sub: SubId) {
+    pub(super) fn on_progress(&mut self, sub: SubId) {
         if let Some(watched) = self.subscriptions.get_mut(&sub) {
             watched.unattended = None;
         }
@@ -102,7 +102,7 @@ impl HandlerWatch {
 
     /// Call it before the engine settles the delivery.
     #[inline]
-    pub(in crate::driver) fn on_verdict(&mut self, engine: &Engine, delivery: DeliveryId, verdict: &Verdict) {
+    pub(super) fn on_verdict(&mut self, engine: &Engine, delivery: DeliveryId, verdict: &Verdict) {
         if !self.timeouts.is_empty() {
             self.end_timeouts(engine, delivery, verdict);
         }
@@ -110,7 +110,7 @@ impl HandlerWatch {
 
     /// Why handlers are not healthy. `timed_out` gives the earliest timeout of a subscription's running handlers, where a
     /// later report of progress takes the place of the timeout.
-    pub(in crate::driver) fn reasons(
+    pub(super) fn reasons(
         &mut self,
         now: Mono,
         timed_out: impl Fn(SubId) -> Option<Mono>,

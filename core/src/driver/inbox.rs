@@ -21,6 +21,7 @@ use core::mem;
 use core::ops::Deref;
 use core::task::{Poll, Waker};
 
+use super::wakers::{refresh, wake_unlocked};
 use crate::id::{Id, Slab};
 use crate::sync::atomic::{AtomicUsize, Ordering};
 use crate::sync::{Arc, Mutex};
@@ -133,9 +134,7 @@ impl<M, R> Inbox<M, R> {
             return Err(Closed(message));
         }
         state.queue.push(message);
-        let sleeper = state.sleeper.take();
-        drop(state);
-        wake(sleeper);
+        wake_unlocked(state.sleeper.take(), state);
         Ok(())
     }
 
@@ -153,9 +152,7 @@ impl<M, R> Inbox<M, R> {
             return Err(Closed(()));
         }
         state.queue.append(batch);
-        let sleeper = state.sleeper.take();
-        drop(state);
-        wake(sleeper);
+        wake_unlocked(state.sleeper.take(), state);
         Ok(())
     }
 
@@ -182,9 +179,7 @@ impl<M, R> Inbox<M, R> {
         }
         let ticket = state.slots.insert(Slot::Pending { waker: None, cost: None });
         state.queue.push(make(ticket));
-        let sleeper = state.sleeper.take();
-        drop(state);
-        wake(sleeper);
+        wake_unlocked(state.sleeper.take(), state);
         self.receipt(Some(ticket))
     }
 
@@ -305,10 +300,7 @@ impl<M, R> Inbox<M, R> {
         let mut wakers = Vec::new();
         let mut state = self.state.lock();
         let slot = match state.slots.get_mut(ticket) {
-            Some(slot @ Slot::Pending { .. }) => {
-                let cost = if let Slot::Pending { cost, .. } = slot { *cost } else { None };
-                Some(mem::replace(slot, Slot::Abandoned { cost }))
-            }
+            Some(slot @ &mut Slot::Pending { cost, .. }) => Some(mem::replace(slot, Slot::Abandoned { cost })),
             Some(_) => {
                 let slot = state.slots.remove(ticket);
                 state.leave_line(slot.as_ref(), &mut wakers);
@@ -325,9 +317,7 @@ impl<M, R> Inbox<M, R> {
     fn last_handle_dropped(&self) {
         let mut state = self.state.lock();
         state.last_handle_gone = true;
-        let sleeper = state.sleeper.take();
-        drop(state);
-        wake(sleeper);
+        wake_unlocked(state.sleeper.take(), state);
     }
 }
 
@@ -402,9 +392,7 @@ impl<M, R> State<M, R> {
     fn grant(&mut self, wakers: &mut Vec<Waker>) {
         while let Some(ticket) = self.line.first() {
             match self.slots.get_mut(ticket) {
-                Some(slot @ Slot::Waiting { .. }) => {
-                    let Slot::Waiting { bytes, .. } = slot else { return };
-                    let bytes = *bytes;
+                Some(slot @ &mut Slot::Waiting { bytes, .. }) => {
                     if !self.credit.covers(bytes) {
                         return;
                     }
@@ -522,11 +510,6 @@ impl<R> Completions<R> {
     pub(crate) fn len(&self) -> usize {
         self.results.len()
     }
-
-    /// Whether there is nothing to publish.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.results.is_empty()
-    }
 }
 
 /// A counted reference to the inbox. The driver is notified when the last one is dropped. Receipts and deliveries hold
@@ -565,20 +548,5 @@ impl<M, R> Deref for Handle<M, R> {
 
     fn deref(&self) -> &Self::Target {
         &self.inbox
-    }
-}
-
-/// Stores `waker` unless an equivalent one is stored. Returns the replaced waker, which the caller must drop after
-/// releasing the lock.
-pub(super) fn refresh(stored: &mut Option<Waker>, waker: &Waker) -> Option<Waker> {
-    match stored {
-        Some(old) if old.will_wake(waker) => None,
-        _ => stored.replace(waker.clone()),
-    }
-}
-
-pub(super) fn wake(sleeper: Option<Waker>) {
-    if let Some(waker) = sleeper {
-        waker.wake();
     }
 }

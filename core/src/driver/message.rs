@@ -11,10 +11,11 @@ use core::time::Duration;
 
 pub(crate) use self::listener::{HeardBatch, ListenerQueue};
 use super::controls::{self, Controlled, Fault, Pair};
-use super::inbox::{Inbox, Ticket, refresh, wake};
+use super::inbox::{Inbox, Receipt, Ticket};
 use super::reports::{CloseReport, Health, Inspection, SendReport};
 use super::source::Source;
 use super::telemetry::Meter;
+use super::wakers::{park, wake_unlocked};
 use crate::call::{Answer, Ask, CallError};
 use crate::diagnostic::{Diagnostic, SignatureRefusals};
 use crate::id::{DeliveryId, ListenerId, SubId};
@@ -32,6 +33,13 @@ mod tests;
 
 /// The inbox of a driver.
 pub(crate) type Mailbox = Inbox<Message, Completion>;
+
+impl Mailbox {
+    /// Starts a timer on the driver's clock. It also resolves if the driver stops.
+    pub(crate) fn timer(self: &Arc<Self>, after: Duration) -> Receipt<Message, Completion> {
+        self.push_with_ticket(|ticket| Message::WakeAt { after, ticket })
+    }
+}
 
 /// A request from a handle to the driver.
 #[derive(Debug)]
@@ -221,10 +229,7 @@ impl Queue {
         if state.ended {
             return Poll::Ready(None);
         }
-        let replaced = refresh(&mut state.waker, cx.waker());
-        drop(state);
-        drop(replaced);
-        Poll::Pending
+        park(state, |state| &mut state.waker, cx.waker())
     }
 
     /// Takes up to `most` deliveries and all overdue and fence notices under one lock. Used by the handler runner.
@@ -255,10 +260,8 @@ impl Queue {
             return Poll::Ready(true);
         }
         let over = state.ended && state.deliveries.is_empty();
-        let replaced = refresh(&mut state.waker, cx.waker());
-        drop(state);
-        drop(replaced);
-        if over { Poll::Ready(false) } else { Poll::Pending }
+        let pending = park(state, |state| &mut state.waker, cx.waker());
+        if over { Poll::Ready(false) } else { pending }
     }
 
     /// Resolves once the subscription has ended and the queue is empty. Takes no delivery.
@@ -272,14 +275,11 @@ impl Queue {
     }
 
     fn poll_until(&self, cx: &mut Context<'_>, condition: fn(&QueueState) -> bool) -> Poll<()> {
-        let mut state = self.state.lock();
+        let state = self.state.lock();
         if condition(&state) {
             return Poll::Ready(());
         }
-        let replaced = refresh(&mut state.waker, cx.waker());
-        drop(state);
-        drop(replaced);
-        Poll::Pending
+        park(state, |state| &mut state.waker, cx.waker())
     }
 
     /// Records that a loop that has found the queue empty would take this many deliveries.
@@ -333,9 +333,7 @@ impl Queue {
         let mut state = self.state.lock();
         state.deliveries.extend(deliveries.drain(..));
         state.overdue.append(overdue);
-        let waker = state.waker.take();
-        drop(state);
-        wake(waker);
+        wake_unlocked(state.waker.take(), state);
     }
 
     /// Removes and returns the deliveries that the application has not taken.
@@ -355,9 +353,7 @@ impl Queue {
             return true;
         }
         state.fenced.push(delivery);
-        let waker = state.waker.take();
-        drop(state);
-        wake(waker);
+        wake_unlocked(state.waker.take(), state);
         false
     }
 
@@ -365,18 +361,14 @@ impl Queue {
     pub(super) fn end_grace(&self) {
         let mut state = self.state.lock();
         state.is_grace_over = true;
-        let waker = state.waker.take();
-        drop(state);
-        wake(waker);
+        wake_unlocked(state.waker.take(), state);
     }
 
     /// Ends the queue. Deliveries that are already queued can still be taken.
     pub(super) fn end(&self) {
         let mut state = self.state.lock();
         state.ended = true;
-        let waker = state.waker.take();
-        drop(state);
-        wake(waker);
+        wake_unlocked(state.waker.take(), state);
     }
 }
 
@@ -446,10 +438,7 @@ impl<T: Skipped> Events<T> {
         if state.ended {
             return Poll::Ready(None);
         }
-        let replaced = refresh(&mut state.waker, cx.waker());
-        drop(state);
-        drop(replaced);
-        Poll::Pending
+        park(state, |state| &mut state.waker, cx.waker())
     }
 
     pub(super) fn push(&self, event: T) {
@@ -461,18 +450,14 @@ impl<T: Skipped> Events<T> {
             None
         };
         state.queue.push_back(event);
-        let waker = state.waker.take();
-        drop(state);
+        wake_unlocked(state.waker.take(), state);
         drop(dropped);
-        wake(waker);
     }
 
     fn end(&self) {
         let mut state = self.state.lock();
         state.ended = true;
-        let waker = state.waker.take();
-        drop(state);
-        wake(waker);
+        wake_unlocked(state.waker.take(), state);
     }
 }
 

@@ -20,7 +20,6 @@ mod controls;
 mod env;
 mod error;
 mod fleet;
-#[cfg_attr(not(test), allow(dead_code, reason = "not every handle uses all of it"))]
 mod inbox;
 mod message;
 pub mod net;
@@ -35,6 +34,7 @@ mod telemetry;
 pub(crate) mod testing;
 #[cfg_attr(not(feature = "tls-no-provider"), path = "tls/absent.rs")]
 mod tls;
+mod wakers;
 
 pub use admin::{
     Admin, ConsumerStatus, Coverage, DeadLetter, DeadLetterPages, Discarded, Drain, DrainPreview, Drained, GroupChange,

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::task::Waker;
 
-use super::inbox::{refresh, wake};
+use super::wakers::{refresh, wake_unlocked};
 use crate::sync::{Arc, Mutex};
 
 #[cfg(all(test, loom))]
@@ -93,9 +93,7 @@ impl Wake for LinkWaker {
         }
         *word |= bit;
         state.flagged.push(self.link);
-        let driver = state.driver.take();
-        drop(state);
-        wake(driver);
+        wake_unlocked(state.driver.take(), state);
     }
 }
 

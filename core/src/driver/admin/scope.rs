@@ -6,7 +6,6 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::future::poll_fn;
-use core::pin::pin;
 use core::sync::atomic::{AtomicBool, Ordering};
 use core::task::Poll;
 use core::time::Duration;
@@ -20,7 +19,7 @@ use crate::driver::ErrorKind;
 use crate::driver::certificates::Certificates;
 use crate::driver::client::{BrokerInfo, Error};
 use crate::driver::controls::DISCOVERY;
-use crate::driver::message::Message;
+use crate::driver::wakers::race;
 use crate::id::BrokerId;
 use crate::mutant::Mutant;
 use crate::op::OpError;
@@ -167,13 +166,7 @@ impl Admin {
 
     /// `None` if `work` takes longer than `timeout`.
     pub(super) async fn within<T>(&self, timeout: Duration, work: impl Future<Output = T>) -> Option<T> {
-        let mut work = pin!(work);
-        let mut timer = pin!(self.client.inbox().push_with_ticket(|ticket| Message::WakeAt { after: timeout, ticket }));
-        poll_fn(|cx| match work.as_mut().poll(cx) {
-            Poll::Ready(result) => Poll::Ready(Some(result)),
-            Poll::Pending => timer.as_mut().poll(cx).map(|_| None),
-        })
-        .await
+        race(work, self.client.inbox().timer(timeout)).await.ok()
     }
 
     /// Waits for the fleet and returns the ready broker with this address.

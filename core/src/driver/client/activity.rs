@@ -6,7 +6,7 @@ use core::pin::pin;
 use core::time::Duration;
 
 use super::{Client, Stopped};
-use crate::driver::message::{Completion, Mailbox, Message};
+use crate::driver::message::{Completion, Mailbox};
 use crate::sync::{Arc, Mutex};
 
 /// What a client is doing. Only for `flota-sim`, in which tasks and the driver never run at the same time.
@@ -99,7 +99,7 @@ impl Client {
 
     async fn sleep_between(&self, after: Duration, limit: Duration) -> Result<(), Stopped> {
         let _limit = self.record(|now| Wait::Until(now.saturating_add(limit)));
-        match self.handle.push_with_ticket(|ticket| Message::WakeAt { after, ticket }).await {
+        match self.handle.timer(after).await {
             Ok(Completion::Timer(_)) => Ok(()),
             _ => Err(Stopped),
         }

@@ -3,14 +3,12 @@
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
-use core::future::{Future, poll_fn};
-use core::pin::{Pin, pin};
-use core::task::Poll;
+use core::future::Future;
 use core::time::Duration;
 
 use super::{BrokerInfo, Client};
 use crate::diagnostic::{Diagnostic, remedy};
-use crate::driver::message::Message;
+use crate::driver::wakers::race;
 
 impl Client {
     /// Waits up to `timeout` until at least one broker is ready. Call it at startup, to find wrong settings at once.
@@ -28,13 +26,7 @@ impl Client {
     ///
     /// [`NoBrokerReady`] with each broker's cause, such as a wrong password or a closed port. The client keeps trying.
     pub async fn ready_within(&self, timeout: Duration) -> Result<(), NoBrokerReady> {
-        let mut ready = pin!(self.ready());
-        let mut timer = self.inbox().push_with_ticket(|ticket| Message::WakeAt { after: timeout, ticket });
-        let is_ready = poll_fn(|cx| match ready.as_mut().poll(cx) {
-            Poll::Ready(result) => Poll::Ready(result.is_ok()),
-            Poll::Pending => Pin::new(&mut timer).poll(cx).map(|_| false),
-        });
-        if is_ready.await {
+        if let Ok(Ok(())) = race(self.ready(), self.inbox().timer(timeout)).await {
             return Ok(());
         }
         let (health, fleet) = (self.health().await, self.fleet());

@@ -402,7 +402,7 @@ impl<W, F> Run<W, F> {
                     _ => return self.finish(Err(Error::Stopped)),
                 },
                 Phase::Running => {
-                    if self.stopper.poll_stopped(cx) {
+                    if self.stopper.poll_stopped(cx).is_ready() {
                         self.leave(Ok(()));
                     } else if self.turn(cx) == Queue::Ended {
                         self.leave(Err(Error::Stopped));

@@ -186,9 +186,7 @@ impl Service {
         let completion = poll_fn(|cx| {
             let completion = Pin::new(&mut submit).poll(cx);
             if completion.is_pending() && submit.is_in_line() {
-                let after = self.timeout;
-                let wake = |ticket| Message::WakeAt { after, ticket };
-                let backlog_timer = backlog_timer.get_or_insert_with(|| inbox.push_with_ticket(wake));
+                let backlog_timer = backlog_timer.get_or_insert_with(|| inbox.timer(self.timeout));
                 return Pin::new(backlog_timer).poll(cx).map(|_| Ok(Completion::Rejected(RejectReason::BacklogFull)));
             }
             completion

@@ -6,7 +6,8 @@ use core::mem;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 
-use super::{Closed, Inbox, Slot, Ticket, wake};
+use super::{Closed, Inbox, Slot, Ticket};
+use crate::driver::wakers::wake_unlocked;
 use crate::sync::Arc;
 
 /// The future returned by [`Inbox::submit`].
@@ -66,10 +67,8 @@ impl<M, R, F: FnOnce(Ticket) -> M> Submit<'_, M, R, F> {
         state.credit.charge(bytes);
         let ticket = state.slots.insert(Slot::Pending { waker: Some(waker), cost: Some(bytes) });
         state.queue.push(make(ticket));
-        let sleeper = state.sleeper.take();
-        drop(state);
         self.phase = Phase::Submitted(ticket);
-        wake(sleeper);
+        wake_unlocked(state.sleeper.take(), state);
         Poll::Pending
     }
 
@@ -82,14 +81,11 @@ impl<M, R, F: FnOnce(Ticket) -> M> Submit<'_, M, R, F> {
                 drop(replaced);
                 self.phase = Phase::InLine { ticket, make };
             }
-            Some(slot @ Slot::Granted { .. }) => {
-                let cost = if let Slot::Granted { bytes } = slot { Some(*bytes) } else { None };
-                *slot = Slot::Pending { waker: Some(waker.clone()), cost };
+            Some(slot @ &mut Slot::Granted { bytes }) => {
+                *slot = Slot::Pending { waker: Some(waker.clone()), cost: Some(bytes) };
                 state.queue.push(make(ticket));
-                let sleeper = state.sleeper.take();
-                drop(state);
                 self.phase = Phase::Submitted(ticket);
-                wake(sleeper);
+                wake_unlocked(state.sleeper.take(), state);
             }
             None => return Poll::Ready(Err(Closed(make))),
             Some(_) => unreachable!("{ticket:?} has submitted nothing yet"),
@@ -111,13 +107,6 @@ pub(crate) struct Receipt<M, R> {
     pub(super) inbox: Arc<Inbox<M, R>>,
     /// None when the inbox was closed, or once the result was read.
     pub(super) ticket: Option<Ticket>,
-}
-
-impl<M, R> Receipt<M, R> {
-    /// The message's ticket, or `None` if the message was refused or its result has been read.
-    pub(crate) fn ticket(&self) -> Option<Ticket> {
-        self.ticket
-    }
 }
 
 impl<M, R> Future for Receipt<M, R> {

@@ -4,7 +4,8 @@ use alloc::collections::VecDeque;
 use core::mem;
 use core::task::{Context, Poll, Waker};
 
-use super::{Inbox, Slot, Ticket, refresh, wake};
+use super::{Inbox, Slot, Ticket};
+use crate::driver::wakers::{refresh, wake_unlocked};
 use crate::id::Slab;
 use crate::sync::Arc;
 
@@ -93,9 +94,7 @@ impl<M, R, T> Pipeline<M, R, T> {
         let Some((tag, value)) = next.take() else { unreachable!("there is no message to submit") };
         let ticket = state.slots.insert(Slot::Pipelined { outlet: self.outlet, tag: self.tags.insert(tag), bytes });
         state.queue.push(make(value, ticket));
-        let sleeper = state.sleeper.take();
-        drop(state);
-        wake(sleeper);
+        wake_unlocked(state.sleeper.take(), state);
         Poll::Ready(())
     }
 

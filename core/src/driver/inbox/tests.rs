@@ -371,7 +371,7 @@ fn a_receipt_needs_no_credit_and_may_be_answered_before_it_is_polled() {
     assert!(poll(&mut full, Waker::noop()).is_pending());
     let mut receipt = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
     let messages = taken(&inbox);
-    assert_eq!(receipt.ticket(), messages[1].1);
+    assert_eq!(receipt.ticket, messages[1].1);
     answer(&inbox, messages[1].1, 11);
     assert_eq!(poll(&mut receipt, Waker::noop()), Poll::Ready(Ok(11)));
 }
@@ -419,7 +419,7 @@ fn close_resolves_all_pending_submits_and_refuses_new_ones() {
 fn results_that_come_after_the_close_are_ignored() {
     let inbox = Small::new(PLENTY);
     let mut receipt = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
-    let ticket = receipt.ticket();
+    let ticket = receipt.ticket;
     inbox.close(|| 99);
     answer(&inbox, ticket, 1);
     assert_eq!(poll(&mut receipt, Waker::noop()), Poll::Ready(Ok(99)));
@@ -430,19 +430,19 @@ fn results_that_come_after_the_close_are_ignored() {
 fn completing_a_ticket_twice_is_a_driver_bug() {
     let inbox = Small::new(PLENTY);
     let receipt = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
-    answer(&inbox, receipt.ticket(), 1);
-    answer(&inbox, receipt.ticket(), 2);
+    answer(&inbox, receipt.ticket, 1);
+    answer(&inbox, receipt.ticket, 2);
 }
 
 #[test]
 fn a_stale_ticket_never_completes_its_successor() {
     let inbox = Small::new(PLENTY);
     let first = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
-    let stale = first.ticket().expect("open");
+    let stale = first.ticket.expect("open");
     answer(&inbox, Some(stale), 1);
     drop(first);
     let mut second = inbox.push_with_ticket(|ticket| (2, Some(ticket)));
-    assert_eq!(second.ticket().map(Id::index), Some(stale.index()));
+    assert_eq!(second.ticket.map(Id::index), Some(stale.index()));
     let mut unread = Vec::new();
     assert!(!inbox.state.lock().resolve(stale, 7, &mut Vec::new(), &mut unread));
     assert_eq!(unread, [7]);
@@ -498,10 +498,10 @@ fn user_values_and_wakers_are_never_dropped_under_the_lock() {
         let mut abandoned = inbox.push_with_ticket(|_| 0);
         assert!(poll(&mut abandoned, &waker()).is_pending());
         assert!(poll(&mut abandoned, &waker()).is_pending());
-        batch.push(abandoned.ticket().expect("open"), settles());
+        batch.push(abandoned.ticket.expect("open"), settles());
         drop(abandoned);
         let unread = inbox.push_with_ticket(|_| 0);
-        batch.push(unread.ticket().expect("open"), settles());
+        batch.push(unread.ticket.expect("open"), settles());
         inbox.complete(&mut batch);
         drop(unread);
         // Who waits for credit.

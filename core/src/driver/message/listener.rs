@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 use core::mem;
 use core::task::{Context, Poll, Waker};
 
-use crate::driver::inbox::{refresh, wake};
+use crate::driver::wakers::{park, wake_unlocked};
 use crate::id::ListenerId;
 use crate::output;
 use crate::sync::{Arc, Mutex};
@@ -15,7 +15,7 @@ pub(crate) struct ListenerQueue {
     state: Mutex<State>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     listener: Option<ListenerId>,
     batches: VecDeque<output::Heard>,
@@ -60,19 +60,7 @@ impl HeardBatch {
 
 impl ListenerQueue {
     pub(crate) fn new(capacity: u32, drop_oldest: bool) -> Arc<Self> {
-        let state = State {
-            listener: None,
-            batches: VecDeque::new(),
-            waiting: 0,
-            capacity,
-            drop_oldest,
-            taken: 0,
-            behind: 0,
-            dropped: 0,
-            gaps: 0,
-            waker: None,
-            ended: false,
-        };
+        let state = State { capacity, drop_oldest, ..State::default() };
         Arc::new(Self { state: Mutex::new(state) })
     }
 
@@ -102,10 +90,7 @@ impl ListenerQueue {
         if state.ended {
             return (Poll::Ready(None), taken);
         }
-        let replaced = refresh(&mut state.waker, cx.waker());
-        drop(state);
-        drop(replaced);
-        (Poll::Pending, taken)
+        (park(state, |state| &mut state.waker, cx.waker()), taken)
     }
 
     pub(crate) fn lag(&self) -> u64 {
@@ -138,9 +123,7 @@ impl ListenerQueue {
         state.waiting += u64::from(heard.count);
         state.batches.push_back(heard);
         let old = if state.drop_oldest { state.drop_excess() } else { VecDeque::new() };
-        let waker = state.waker.take();
-        drop(state);
-        wake(waker);
+        wake_unlocked(state.waker.take(), state);
         drop(old);
     }
 
@@ -156,9 +139,7 @@ impl ListenerQueue {
     pub(crate) fn end(&self) {
         let mut state = self.state.lock();
         state.ended = true;
-        let waker = state.waker.take();
-        drop(state);
-        wake(waker);
+        wake_unlocked(state.waker.take(), state);
     }
 }
 

@@ -25,6 +25,7 @@ use bytes::Bytes;
 use crate::announce::Transport;
 use crate::command::Command;
 use crate::config::{Announce, Config, Discovery, Endpoint};
+use crate::driver::wakers::race;
 use crate::driver::{Client, ConnectError, Error, Job, Letters, Reject, Request, Subscription, Topic};
 use crate::id::BrokerId;
 use crate::op::{Order, Retry, Settled};
@@ -162,7 +163,7 @@ async fn keeps_order(host: &impl Host) -> Checked {
         // Stopping the run ends the race.
         core::future::pending::<()>().await;
     };
-    within(host, race(run, all)).await?.ok_or("a future that never completes has completed")?.map_err(text)?;
+    within(host, race(run, all)).await?.map_err(|_| "a future that never completes has completed")?.map_err(text)?;
     for (key, seen) in seen.into_inner() {
         ensure(seen.is_sorted() && seen.len() == 100 / KEYS, || format!("key {key} received {seen:?}"))?;
     }
@@ -183,7 +184,7 @@ async fn dead_letters(host: &impl Host) -> Checked {
             }
         }
     };
-    let reason = within(host, race(dead, run)).await?.ok_or("the handler loop ended unexpectedly")??;
+    let reason = within(host, race(dead, run)).await?.map_err(|_| "the handler loop ended unexpectedly")??;
     ensure(reason == "never", || format!("the dead letter has the reason {reason:?}"))
 }
 
@@ -198,7 +199,7 @@ async fn limits_in_flight(host: &impl Host) -> Checked {
     for _ in 0..4 {
         in_flight.push(next(host, &mut jobs).await?);
     }
-    let more = race(jobs.next(), host.sleep(Duration::from_millis(400))).await;
+    let more = race(jobs.next(), host.sleep(Duration::from_millis(400))).await.ok();
     ensure(more.is_none(), || "a fifth message was delivered with four in flight".to_string())?;
     for _ in 4..10 {
         drop(in_flight.remove(0).done());
@@ -365,7 +366,7 @@ async fn calls(host: &impl Host) -> Checked {
         }
         Ok::<_, String>(())
     };
-    race(calling, serving).await.ok_or("the service ended unexpectedly")??;
+    race(calling, serving).await.map_err(|_| "the service ended unexpectedly")??;
     let unheard = within(host, service.timeout(Duration::from_millis(300)).call("anybody?")).await?;
     ensure(matches!(unheard, Err(Error::Call(_))), || format!("a call without a server returned {unheard:?}"))
 }
@@ -565,17 +566,7 @@ async fn receive_distinct(host: &impl Host, jobs: &mut Subscription, messages: u
 async fn within<T>(host: &impl Host, future: impl Future<Output = T>) -> Result<T, String> {
     /// Longer than any step takes, so that only a hang fails.
     const PATIENCE: Duration = Duration::from_secs(30);
-    race(future, host.sleep(PATIENCE)).await.ok_or_else(|| format!("timed out after {PATIENCE:?}"))
-}
-
-/// The output of `future`, or `None` if `other` completes first.
-async fn race<T, U>(future: impl Future<Output = T>, other: impl Future<Output = U>) -> Option<T> {
-    let (mut future, mut other) = (pin!(future), pin!(other));
-    poll_fn(|cx| match future.as_mut().poll(cx) {
-        Poll::Ready(result) => Poll::Ready(Some(result)),
-        Poll::Pending => other.as_mut().poll(cx).map(|_| None),
-    })
-    .await
+    race(future, host.sleep(PATIENCE)).await.map_err(|_| format!("timed out after {PATIENCE:?}"))
 }
 
 fn ensure(holds: bool, seen: impl FnOnce() -> String) -> Checked {

@@ -1,8 +1,5 @@
 //! Waiting for the end of a job's latest run.
 
-use core::future::poll_fn;
-use core::pin::pin;
-use core::task::Poll;
 use core::time::Duration;
 
 use super::life_cycle::{Dedupe, Evidence, Latest};
@@ -12,6 +9,7 @@ use crate::driver::Group;
 use crate::driver::admin::scope::is_outage;
 use crate::driver::admin::{Access, Admin, check};
 use crate::driver::client::Error;
+use crate::driver::wakers::race;
 use crate::name::MessageId;
 use crate::op::OpError;
 use crate::topic::run::Run;
@@ -51,15 +49,8 @@ impl Admin {
     ) -> Result<JobStatus, Error> {
         [topic, group].into_iter().try_for_each(check)?;
         let mut wait = Wait::new(group);
-        {
-            let mut timer = pin!(self.client.sleep(timeout));
-            let mut lookups = pin!(self.client.polling(self.poll_job(Subject { topic, group, id }, &mut wait)));
-            let first = poll_fn(|cx| match lookups.as_mut().poll(cx) {
-                Poll::Pending => timer.as_mut().poll(cx).map_err(Error::from),
-                ended => ended,
-            });
-            first.await?;
-        }
+        let lookups = self.client.polling(self.poll_job(Subject { topic, group, id }, &mut wait));
+        race(lookups, self.client.sleep(timeout)).await.unwrap_or_else(|slept| Ok(slept?))?;
         wait.status.is_partial |= !wait.status.state.is_final() && self.client.fleet().iter().any(|of| !of.ready);
         Ok(wait.status)
     }

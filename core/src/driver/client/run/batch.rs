@@ -93,8 +93,7 @@ impl<H: FnMut(Batch) -> F, F> Dispatch<F> for Batches<H> {
             return true;
         }
         let after = self.wait;
-        let timer =
-            self.timer.get_or_insert_with(|| inbox.push_with_ticket(|ticket| Message::WakeAt { after, ticket }));
+        let timer = self.timer.get_or_insert_with(|| inbox.timer(after));
         // The receipt also resolves if the driver has stopped; the queue then ends the runner.
         self.elapsed = Pin::new(timer).poll(cx).is_ready();
         if self.elapsed {

@@ -41,7 +41,7 @@ impl<W, F: Future<Output: IntoVerdict>> Run<W, F> {
         self.flush();
         // A client that is closing sets the grace period itself.
         let (grace, stage) = if result.is_ok() && self.grace < self.handler_timeout && self.handlers.may_go_on() {
-            (self.handler_timeout.saturating_add(RESPONSE), Stage::Grace(self.timer(self.grace)))
+            (self.handler_timeout.saturating_add(RESPONSE), Stage::Grace(self.origin.inbox.timer(self.grace)))
         } else {
             (self.grace, Stage::Plain)
         };
@@ -98,7 +98,7 @@ impl<W, F: Future<Output: IntoVerdict>> Run<W, F> {
                           the others are delivered again, so consider a longer grace period";
             self.report_interrupted(|warning| warning.with_remedy(remedy));
             self.handlers.ask_all_to_stop();
-            *stage = Stage::Asked(self.timer(RESPONSE));
+            *stage = Stage::Asked(self.origin.inbox.timer(RESPONSE));
         }
         if matches!(stage, Stage::Asked(_) | Stage::Overtime) && !self.handlers.may_go_on() {
             self.outbox.extend(self.feed.as_ref().and_then(|feed| feed.queue().sub()).map(Message::CutGrace));
@@ -111,10 +111,6 @@ impl<W, F: Future<Output: IntoVerdict>> Run<W, F> {
             return self.handlers.detach_all(&self.origin.inbox);
         }
         false
-    }
-
-    fn timer(&self, after: Duration) -> Timer {
-        self.origin.inbox.push_with_ticket(|ticket| Message::WakeAt { after, ticket })
     }
 
     /// Warns about the handlers that are still running after the grace period.

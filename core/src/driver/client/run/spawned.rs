@@ -16,8 +16,8 @@ use super::{Each, Run};
 use crate::driver::client::group::Plan;
 use crate::driver::client::job::Job;
 use crate::driver::client::verdict::{IntoVerdict, panicked};
-use crate::driver::inbox::{refresh, wake};
 use crate::driver::message::{Mailbox, Message};
+use crate::driver::wakers::{park, refresh, wake, wake_unlocked};
 use crate::id::DeliveryId;
 use crate::op::Verdict;
 use crate::sync::{Arc, Mutex};
@@ -149,12 +149,10 @@ impl<P: FnOnce(&str)> Drop for TaskGuard<P> {
         }
         let mut shared = self.shared.lock();
         shared.verdict.get_or_insert(verdict.unwrap_or(UNSTARTED));
-        let runner = shared.runner.take();
         // The task has finished, so its waker is no longer needed.
         let task = shared.task.take();
-        drop(shared);
+        wake_unlocked(shared.runner.take(), shared);
         drop(task);
-        wake(runner);
         settle_detached(&self.shared);
     }
 }
@@ -172,9 +170,8 @@ impl Spawned {
         if !shared.has_started {
             shared.verdict.get_or_insert(UNSTARTED);
         }
-        let (runner, task) = (shared.runner.take(), shared.task.take());
-        drop(shared);
-        wake(task);
+        let runner = shared.runner.take();
+        wake_unlocked(shared.task.take(), shared);
         wake(runner);
     }
 }
@@ -187,10 +184,7 @@ impl Future for Spawned {
         if let Some(verdict) = shared.verdict.take() {
             return Poll::Ready(verdict);
         }
-        let replaced = refresh(&mut shared.runner, cx.waker());
-        drop(shared);
-        drop(replaced);
-        Poll::Pending
+        park(shared, |shared| &mut shared.runner, cx.waker())
     }
 }
 
@@ -198,9 +192,7 @@ impl Drop for Spawned {
     fn drop(&mut self) {
         let mut shared = self.0.lock();
         shared.cancelled.get_or_insert(UNSTARTED);
-        let task = shared.task.take();
-        drop(shared);
-        wake(task);
+        wake_unlocked(shared.task.take(), shared);
     }
 }
 

@@ -3,7 +3,7 @@
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 
-use crate::driver::inbox::{refresh, wake};
+use crate::driver::wakers::{park, wake_unlocked};
 use crate::sync::{Arc, Mutex};
 
 /// A handle that stops a [`Run`](super::Run) gracefully. Clones stop the same runner.
@@ -30,9 +30,7 @@ impl Stopper {
     pub fn stop(&self) {
         let mut state = self.0.lock();
         state.stopped = true;
-        let run = state.run.take();
-        drop(state);
-        wake(run);
+        wake_unlocked(state.run.take(), state);
     }
 
     /// A suspended runner leaves its messages and partitions to other workers. Only for the Node and Python packages.
@@ -40,9 +38,7 @@ impl Stopper {
     pub fn set_suspended(&self, is_suspended: bool) {
         let mut state = self.0.lock();
         state.is_suspended = is_suspended;
-        let run = state.run.take();
-        drop(state);
-        wake(run);
+        wake_unlocked(state.run.take(), state);
     }
 
     pub(super) fn is_suspended(&self) -> bool {
@@ -53,16 +49,9 @@ impl Stopper {
         self.0.lock().has_timed_out = true;
     }
 
-    /// Returns whether `stop` was called. If not, `stop` will wake the task.
-    pub(super) fn poll_stopped(&self, cx: &mut Context<'_>) -> bool {
-        let mut state = self.0.lock();
-        if state.stopped {
-            return true;
-        }
-        let replaced = refresh(&mut state.run, cx.waker());
-        drop(state);
-        drop(replaced);
-        false
+    pub(super) fn poll_stopped(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let state = self.0.lock();
+        if state.stopped { Poll::Ready(()) } else { park(state, |state| &mut state.run, cx.waker()) }
     }
 }
 
@@ -90,6 +79,6 @@ impl Future for Stopping {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        if self.0.poll_stopped(cx) { Poll::Ready(()) } else { Poll::Pending }
+        self.0.poll_stopped(cx)
     }
 }

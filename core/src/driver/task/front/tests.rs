@@ -9,7 +9,7 @@ fn abandoned_timers_do_not_accumulate() {
     let mut front = Front::new(&client, &options);
     for n in 0..100 {
         let after = Duration::from_secs(1);
-        drop(client.inbox().push_with_ticket(|ticket| Message::WakeAt { after, ticket }));
+        drop(client.inbox().timer(after));
         front.take(Waker::noop());
         for message in mem::take(&mut front.taken) {
             let Message::WakeAt { ticket, .. } = message else { panic!("{message:?}") };

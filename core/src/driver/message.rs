@@ -18,11 +18,12 @@ use super::telemetry::Meter;
 use super::wakers::{park, wake_unlocked};
 use crate::call::{Answer, Ask, CallError};
 use crate::diagnostic::{Diagnostic, SignatureRefusals};
+use crate::engine::Engine;
 use crate::id::{DeliveryId, ListenerId, SubId};
 use crate::op::{Listen, Op, OpError, Outcome, Prefetch, RejectReason, Settled, Verdict};
 use crate::output::{BrokerEvent, Delivery, Gap, PartitionEvent, Warning};
 use crate::sync::{Arc, Mutex};
-use crate::time::Mono;
+use crate::time::{Mono, Now};
 use crate::topic::Trace;
 
 mod listener;
@@ -67,12 +68,10 @@ pub(crate) enum Message {
     Suspend(SubId, bool),
     /// Concerns the job controls.
     Control(Box<controls::Request>),
-    /// Answered with `Unconfirmed`.
-    Unconfirmed(Ticket),
+    /// Answered with what the function reads from the engine and the clocks.
+    Read(fn(&Engine, Now) -> Completion, Ticket),
     /// Answered with `Verified`. `begin` starts a check of the sends that are confirmed so far.
     VerifySends { begin: bool, ticket: Ticket },
-    /// Answered with `Verified`, whether or not a check is under way.
-    SendReport(Ticket),
     /// A call of `send_all` has more messages to submit, until it drops the receipt. It gets no result.
     Batch(Ticket),
     /// Releases the queued deliveries. Answered with `Unsubscribed` once no delivery is in flight.
@@ -88,8 +87,6 @@ pub(crate) enum Message {
     Taken { listener: ListenerId, messages: u32 },
     /// Answered with `Timer` once `after` has elapsed. Handles have no clock of their own.
     WakeAt { after: Duration, ticket: Ticket },
-    /// Answered with `Now`.
-    Now(Ticket),
     /// Begins this many runs of jobs. Answered with the first.
     BeginRuns(u64, Ticket),
     /// Answered with `Timer` when `after` has elapsed from `since`, or from `catch_up` ago if that is later.
@@ -106,10 +103,6 @@ pub(crate) enum Message {
     AnnounceTo(Vec<SocketAddr>),
     /// Answered with `Health`.
     Health(Ticket),
-    /// Answered with `Stalls`.
-    Stalls(Ticket),
-    /// Answered with `SignatureRefusals`.
-    SignatureRefusals(Ticket),
     /// Answered with `Inspected`.
     Inspect(Ticket),
     /// Answered with `Closed` when the engine has stopped.
@@ -152,7 +145,7 @@ pub(crate) enum Completion {
     Timer(Mono),
     /// A snapshot of the fleet and the counters.
     Inspected(Box<Inspection>),
-    Now(crate::time::Now),
+    Now(Now),
     Run(crate::topic::run::Run),
     /// The record pair of a name, and a random number.
     Pair(Box<(Pair, u64)>),

@@ -54,7 +54,7 @@ impl Client {
     ///
     /// When the driver has stopped.
     pub async fn stalls(&self) -> Result<Vec<Diagnostic>, Stopped> {
-        match self.inbox().push_with_ticket(Message::Stalls).await {
+        match self.read(|engine, _| Completion::Stalls(engine.stalls().cloned().collect())).await {
             Ok(Completion::Stalls(stalls)) => Ok(stalls),
             _ => Err(Stopped),
         }
@@ -67,7 +67,8 @@ impl Client {
     ///
     /// When the driver has stopped.
     pub async fn signature_refusals(&self) -> Result<Vec<SignatureRefusals>, Stopped> {
-        match self.inbox().push_with_ticket(Message::SignatureRefusals).await {
+        match self.read(|engine, _| Completion::SignatureRefusals(engine.signature_refusals().cloned().collect())).await
+        {
             Ok(Completion::SignatureRefusals(refusals)) => Ok(refusals),
             _ => Err(Stopped),
         }

@@ -42,6 +42,7 @@ pub use super::reports::{CloseReport, Inspection, SocketInfo};
 use super::source::Source;
 use super::telemetry::{HandlerSpans, Handling, OperationSpan, Spans};
 use crate::command::Command;
+use crate::engine::Engine;
 use crate::id::BrokerId;
 use crate::op::{Call, Op, Outcome, Prefetch, Send, Stored};
 use crate::options::Options;
@@ -49,6 +50,7 @@ use crate::output::Delivery;
 use crate::reply::Reply;
 use crate::rng::Seed;
 use crate::sync::Arc;
+use crate::time::Now;
 
 /// The grace period when the application drops a client or subscription without closing it.
 pub(super) const BACKGROUND_GRACE: Duration = Duration::from_secs(5);
@@ -207,7 +209,7 @@ impl Client {
     ///
     /// [`Stopped`] if the client is closed.
     pub async fn unconfirmed(&self) -> Result<u64, Stopped> {
-        match self.handle.push_with_ticket(Message::Unconfirmed).await {
+        match self.read(|engine, _| Completion::Unconfirmed(engine.unconfirmed())).await {
             Ok(Completion::Unconfirmed(count)) => Ok(count),
             _ => Err(Stopped),
         }
@@ -252,9 +254,13 @@ impl Client {
         &self.admin
     }
 
+    pub(super) fn read(&self, read: fn(&Engine, Now) -> Completion) -> Receipt<Message, Completion> {
+        self.handle.push_with_ticket(|ticket| Message::Read(read, ticket))
+    }
+
     /// Reads the driver's clocks.
-    pub(super) async fn now(&self) -> Result<crate::time::Now, Stopped> {
-        match self.handle.push_with_ticket(Message::Now).await {
+    pub(super) async fn now(&self) -> Result<Now, Stopped> {
+        match self.read(|_, now| Completion::Now(now)).await {
             Ok(Completion::Now(now)) => Ok(now),
             _ => Err(Stopped),
         }

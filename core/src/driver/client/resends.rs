@@ -37,7 +37,7 @@ impl Client {
     ///
     /// [`Stopped`] if the client is closed.
     pub async fn send_report(&self) -> Result<SendReport, Stopped> {
-        match self.inbox().push_with_ticket(Message::SendReport).await {
+        match self.read(|engine, _| Completion::Verified(Some(SendReport::new(engine.doubtful_sends())))).await {
             Ok(Completion::Verified(Some(report))) => Ok(report),
             _ => Err(Stopped),
         }

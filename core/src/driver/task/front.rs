@@ -21,7 +21,6 @@ use alloc::sync::Weak;
 use alloc::vec::Vec;
 use core::mem;
 use core::task::Waker;
-use core::time::Duration;
 
 use self::closing::Closing;
 use self::failures::Failures;
@@ -181,11 +180,6 @@ impl Front {
         self.advance_gates(engine, now);
     }
 
-    /// Starts closing, because the last client handle was dropped.
-    pub(crate) fn abandoned(&mut self, grace: Duration) {
-        self.close(grace, None);
-    }
-
     fn message(&mut self, engine: &mut Engine, now: Now, socket: Option<&Gauge>, message: Message) {
         match message {
             Message::Submit { op, ticket } => self.submit(engine, now, op, ticket),
@@ -212,11 +206,8 @@ impl Front {
             },
             Message::Suspend(sub, is_suspended) => self.suspend(engine, now, sub, is_suspended),
             Message::Control(request) => self.on_control(engine, now, *request),
-            Message::Unconfirmed(ticket) => {
-                self.completions.push(ticket, Completion::Unconfirmed(engine.unconfirmed()))
-            }
+            Message::Read(read, ticket) => self.completions.push(ticket, read(engine, now)),
             Message::VerifySends { begin, ticket } => self.verify_sends(engine, now, begin, ticket),
-            Message::SendReport(ticket) => self.report_sends(engine, ticket),
             Message::Unsubscribe { queue, grace, ticket } => self.unsubscribe(engine, now, &queue, grace, ticket),
             Message::CutGrace(sub) => self.cut_grace(engine, now, sub),
             Message::Listen { listen, heard, ticket } => self.listen(engine, now, listen, heard, ticket),
@@ -224,7 +215,6 @@ impl Front {
             Message::Taken { listener, messages } => engine.taken(now, listener, messages),
             Message::WakeAt { after, ticket } => self.wake_at(now.mono + after, ticket),
             Message::BeginRuns(count, ticket) => self.begin_runs(engine, now.mono, count, ticket),
-            Message::Now(ticket) => self.completions.push(ticket, Completion::Now(now)),
             Message::WakeAfter { since, catch_up, after, ticket } => {
                 self.wake_at(since.max(now.mono - catch_up) + after, ticket)
             }
@@ -240,12 +230,6 @@ impl Front {
                 let health = self.health(engine, now.mono);
                 self.completions.push(ticket, Completion::Health(health));
             }
-            Message::Stalls(ticket) => {
-                self.completions.push(ticket, Completion::Stalls(engine.stalls().cloned().collect()))
-            }
-            Message::SignatureRefusals(ticket) => self
-                .completions
-                .push(ticket, Completion::SignatureRefusals(engine.signature_refusals().cloned().collect())),
             Message::Inspect(ticket) => {
                 let inspection = Inspection {
                     fleet: fleet_of(engine.fleet()),

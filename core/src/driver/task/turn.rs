@@ -200,7 +200,7 @@ impl<N: Net> Driver<N> {
         self.front.process_messages(&mut self.engine, now, self.udp.as_ref().and_then(AnnounceSocket::gauge));
         self.front.fire_timers(now.mono);
         if taken.last_handle_gone {
-            self.front.abandoned(BACKGROUND_GRACE);
+            self.front.close(BACKGROUND_GRACE, None);
         }
         self.drain(now);
         self.prepare_dials(now, cx);

@@ -62,15 +62,8 @@ impl Front {
         if begin {
             engine.verify_sends(now);
         }
-        if engine.is_verifying_sends(now.mono) {
-            self.completions.push(ticket, Completion::Verified(None));
-        } else {
-            self.report_sends(engine, ticket);
-        }
-    }
-
-    pub(super) fn report_sends(&mut self, engine: &Engine, ticket: Ticket) {
-        self.completions.push(ticket, Completion::Verified(Some(SendReport::new(engine.doubtful_sends()))));
+        let report = (!engine.is_verifying_sends(now.mono)).then(|| SendReport::new(engine.doubtful_sends()));
+        self.completions.push(ticket, Completion::Verified(report));
     }
 
     /// Makes closing wait until the receipt of `ticket` is dropped. A batch that begins during that wait does not extend it.
@@ -83,7 +76,7 @@ impl Front {
     }
 
     /// Requests closing. The first request sets the grace period.
-    pub(super) fn close(&mut self, grace: Duration, ticket: Option<Ticket>) {
+    pub(in crate::driver) fn close(&mut self, grace: Duration, ticket: Option<Ticket>) {
         let new = Closing { grace, stage: Stage::Start, tickets: Vec::new(), failed: 0, unconfirmed_before: 0 };
         self.closing.get_or_insert(new).tickets.extend(ticket);
     }

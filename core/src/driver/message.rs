@@ -9,19 +9,24 @@ use core::net::SocketAddr;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
+use bytes::Bytes;
+use smallvec::SmallVec;
+
 pub(crate) use self::listener::{HeardBatch, ListenerQueue};
-use super::controls::{self, Controlled, Fault, Pair};
 use super::inbox::{Inbox, Receipt, Ticket};
 use super::reports::{CloseReport, Health, Inspection, SendReport};
+use super::settings::Controlled;
 use super::source::Source;
 use super::telemetry::Meter;
 use super::wakers::{park, wake_unlocked};
 use crate::call::{Answer, Ask, CallError};
+use crate::command::Command;
 use crate::diagnostic::{Diagnostic, SignatureRefusals};
 use crate::engine::Engine;
-use crate::id::{DeliveryId, ListenerId, SubId};
+use crate::id::{BrokerId, DeliveryId, ListenerId, SubId};
 use crate::op::{Listen, Op, OpError, Outcome, Prefetch, RejectReason, Settled, Verdict};
 use crate::output::{BrokerEvent, Delivery, Gap, PartitionEvent, Warning};
+use crate::send::Refused;
 use crate::sync::{Arc, Mutex};
 use crate::time::{Mono, Now};
 use crate::topic::Trace;
@@ -67,7 +72,7 @@ pub(crate) enum Message {
     /// Whether the application is unable to start handlers for now, so that other workers should get the messages.
     Suspend(SubId, bool),
     /// Concerns the job controls.
-    Control(Box<controls::Request>),
+    Control(Box<ControlRequest>),
     /// Answered with what the function reads from the engine and the clocks.
     Read(fn(&Engine, Now) -> Completion, Ticket),
     /// Answered with `Verified`. `begin` starts a check of the sends that are confirmed so far.
@@ -107,6 +112,36 @@ pub(crate) enum Message {
     Inspect(Ticket),
     /// Answered with `Closed` when the engine has stopped.
     Close { grace: Duration, ticket: Ticket },
+}
+
+/// A handle's request to the job controls.
+#[derive(Debug)]
+pub(crate) enum ControlRequest {
+    /// The application wants more deliveries.
+    Demand,
+    Note(DeliveryId, Note),
+    /// Answered with [`Completion::Pair`], for this name.
+    Pair(Box<str>, Ticket),
+    /// Answered with [`Completion::Script`].
+    Script(BrokerId, Command, Ticket),
+}
+
+/// What a handler reports about its job.
+#[derive(Debug)]
+pub(crate) enum Note {
+    Progress(u8),
+    Result(Bytes),
+}
+
+/// The record brokers of a name, usually two, first choice first.
+pub(crate) type Pair = SmallVec<[BrokerId; 2]>;
+
+/// Why a script has no reply.
+#[derive(Debug)]
+pub(crate) enum Fault {
+    /// The broker is not ready, or the connection was lost. The script may have run.
+    Unavailable,
+    Refused(Box<Refused>),
 }
 
 /// How the application settles a delivery. [`Verdict`] is closed, and cannot gain variants.

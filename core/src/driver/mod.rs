@@ -24,9 +24,11 @@ mod inbox;
 mod message;
 pub mod net;
 mod ready;
+mod recurring;
 mod reports;
 pub mod resp;
 mod secret_file;
+mod settings;
 pub mod sockets;
 mod source;
 mod task;
@@ -35,6 +37,7 @@ pub(crate) mod testing;
 #[cfg_attr(not(feature = "tls-no-provider"), path = "tls/absent.rs")]
 mod tls;
 mod wakers;
+mod worker;
 
 pub use admin::{
     Admin, ConsumerStatus, Coverage, DeadLetter, DeadLetterPages, Discarded, Drain, DrainPreview, Drained, GroupChange,
@@ -67,16 +70,17 @@ pub use client::sends::Sends;
 pub use client::service::{Answering, IntoAnswer, Request, Service};
 pub use client::topic::Topic;
 pub use client::verdict::{HandlerResult, IntoVerdict, Reject};
-pub use client::worker::{Worker, WorkerTask};
 pub use client::{BrokerInfo, Client, CloseReport, Error, FleetEvents, InUse, Inspection, SocketInfo, Stopped};
 pub use connect::{ConnectError, connect, connect_with, first_to_answer, identity};
 pub use connection::Connection;
-pub use controls::{InvalidSetting, Limit, Pool, Recurring, RecurringRun, Schedule};
 pub use error::ErrorKind;
 pub use message::FleetEvent;
+pub use recurring::{Recurring, RecurringRun, Schedule};
 pub use reports::{Health, HealthStatus, SendReport};
+pub use settings::{InvalidSetting, Limit, Pool};
 pub use task::turn::{Driver, Setup};
 #[cfg(feature = "conformance")]
 pub use testing::conformance;
+pub use worker::{Worker, WorkerTask};
 
 pub use crate::position::{Moment, Position};

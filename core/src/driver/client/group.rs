@@ -15,7 +15,7 @@ use super::run::capacity::{Bounds, Handlers, Jobs};
 use super::run::rate::{InvalidRate, Rate};
 use super::topic::Topic;
 use super::{Error, Stopped};
-use crate::driver::controls::Settings;
+use crate::driver::settings::Settings;
 use crate::driver::source::Source;
 use crate::op::{Mode, Order, Retry, Start, Sub};
 use crate::sync::Arc;

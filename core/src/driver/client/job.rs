@@ -16,9 +16,9 @@ use tracing::Span;
 
 use super::Stopped;
 use super::verdict::{Reject, retry};
-use crate::driver::controls::Controlled;
 use crate::driver::inbox;
 use crate::driver::message::{Completion, Decision, Mailbox, Message};
+use crate::driver::settings::Controlled;
 use crate::driver::telemetry::Handling;
 use crate::id::{BrokerId, DeliveryId};
 use crate::name::MessageId;

@@ -17,7 +17,6 @@ pub(super) mod sends;
 pub(super) mod service;
 pub(super) mod topic;
 pub(super) mod verdict;
-pub(super) mod worker;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -32,13 +31,13 @@ use futures_core::Stream;
 use super::admin;
 #[cfg(feature = "lists")]
 use super::client::list::Sender;
-use super::controls::{self, Controlled};
 pub use super::error::{Error, InUse, Stopped};
 pub use super::fleet::BrokerInfo;
 use super::fleet::FleetView;
 use super::inbox::{Credits, Handle, Inbox, Receipt, Submit, Ticket};
-use super::message::{Completion, Events, FleetEvent, Mailbox, Message, Queue, Watcher};
+use super::message::{Completion, ControlRequest, Events, FleetEvent, Mailbox, Message, Queue, Watcher};
 pub use super::reports::{CloseReport, Inspection, SocketInfo};
+use super::settings::Controlled;
 use super::source::Source;
 use super::telemetry::{HandlerSpans, Handling, OperationSpan, Spans};
 use crate::command::Command;
@@ -342,7 +341,7 @@ impl Feed {
     pub(in crate::driver) fn announce_demand(&self) {
         if self.queue.has_new_demand() {
             // If the driver has stopped, the queue ends.
-            let _ = self.client.handle.push(Message::Control(controls::Request::Demand.into()));
+            let _ = self.client.handle.push(Message::Control(ControlRequest::Demand.into()));
         }
     }
 

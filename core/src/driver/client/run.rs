@@ -323,7 +323,7 @@ impl<W, F> Run<W, F> {
     }
 
     /// Whether this runner, which has not been polled, answers requests.
-    pub(super) fn is_service(&self) -> bool {
+    pub(in crate::driver) fn is_service(&self) -> bool {
         matches!(self.source, Some(Ok(Source::Service(_))))
     }
 

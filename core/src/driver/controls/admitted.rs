@@ -14,7 +14,7 @@ use super::io::{GateTag, Io, Tag};
 use super::tracking::{self, BATCH, MAX_TEXT, REFRESH, Record};
 use super::waiting::Waiting;
 use crate::diagnostic::Diagnostic;
-use crate::driver::message::{Decision, Queue};
+use crate::driver::message::{Decision, Note, Queue};
 use crate::id::{BrokerId, DeliveryId};
 use crate::name::MessageId;
 use crate::op::{Sub, Verdict};
@@ -23,13 +23,6 @@ use crate::time::Mono;
 use crate::topic::run::Run;
 
 pub(super) const UNSTARTED: Verdict = Verdict::Release { started: false };
-
-/// What a handler reports about its job.
-#[derive(Debug)]
-pub(crate) enum Note {
-    Progress(u8),
-    Result(Bytes),
-}
 
 /// Why a handler is asked to stop. A cancellation takes precedence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,13 +5,15 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::Source;
 use super::final_records::FinalRecords;
 use super::io::{GateTag, Io, Tag};
-use super::script::{Fault, Response};
+use super::script::Response;
 use super::tracking::{self, Record};
 use super::waiting::{Waiting, set_counted};
-use super::{Limit, Source};
 use crate::diagnostic::Diagnostic;
+use crate::driver::message::Fault;
+use crate::driver::settings::Limit;
 use crate::id::{BrokerId, DeliveryId};
 use crate::sync::Arc;
 use crate::time::Mono;

@@ -10,8 +10,9 @@ use core::time::Duration;
 
 use super::Source;
 use super::io::{Io, Tag};
-use super::script::{Fault, Response};
+use super::script::Response;
 use super::tracking::{self, BATCH, Record};
+use crate::driver::message::Fault;
 use crate::id::BrokerId;
 use crate::op::Verdict;
 use crate::output::Delivery;

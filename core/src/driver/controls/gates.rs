@@ -6,20 +6,19 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
+use super::Source;
 use super::admission::{Admission, Context, Fate, Output};
-use super::admitted::Note;
 use super::final_records::FinalRecords;
 use super::gate::Gate;
 use super::io::{Io, Reports, Tag};
-use super::pair::{Pair, RecordBrokers};
+use super::pair::RecordBrokers;
 use super::script::Calls;
-use super::{Controlled, Source};
-use crate::command::Command;
 use crate::diagnostic::Diagnostic;
-use crate::driver::inbox::{Completions, Ticket};
-use crate::driver::message::{Completion, Decision, Queue};
+use crate::driver::inbox::Completions;
+use crate::driver::message::{Completion, ControlRequest, Decision, Note, Pair, Queue};
+use crate::driver::settings::Controlled;
 use crate::engine::Engine;
-use crate::id::{BrokerId, DeliveryId, OpId, SubId};
+use crate::id::{DeliveryId, OpId, SubId};
 use crate::mutant::Mutant;
 use crate::name::fnv1a;
 use crate::op::{OpError, Order, Outcome, Prefetch, Sub};
@@ -27,18 +26,6 @@ use crate::output::Delivery;
 use crate::rng::{Purpose, Rng, Seed};
 use crate::sync::Arc;
 use crate::time::{Mono, Now};
-
-/// A handle's request to the [`Gates`].
-#[derive(Debug)]
-pub(crate) enum Request {
-    /// The application wants more deliveries.
-    Demand,
-    Note(DeliveryId, Note),
-    /// Answered with [`Completion::Pair`], for this name.
-    Pair(Box<str>, Ticket),
-    /// Answered with [`Completion::Script`].
-    Script(BrokerId, Command, Ticket),
-}
 
 /// Inputs only change state. The commands that follow from them are sent by the next [`advance`](Self::advance).
 pub(in crate::driver) struct Gates {
@@ -187,19 +174,19 @@ impl Gates {
         &mut self,
         engine: &mut Engine,
         now: Now,
-        request: Request,
+        request: ControlRequest,
         completions: &mut Completions<Completion>,
     ) {
         self.has_changed = true;
         match request {
-            Request::Demand => {}
-            Request::Note(delivery, note) => self.note(delivery, note),
-            Request::Pair(name, ticket) => {
+            ControlRequest::Demand => {}
+            ControlRequest::Note(delivery, note) => self.note(delivery, note),
+            ControlRequest::Pair(name, ticket) => {
                 let brokers = &self.shared.brokers;
                 let pair = if brokers.has_record(&name, now.mono) { brokers.all(&name) } else { Pair::new() };
                 completions.push(ticket, Completion::Pair(Box::new((pair, self.shared.rng.next_u64()))));
             }
-            Request::Script(broker, call, ticket) => {
+            ControlRequest::Script(broker, call, ticket) => {
                 self.shared.io(engine, now).send(broker, call, Tag::Handle(ticket))
             }
         }

@@ -9,8 +9,9 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use super::{Limit, Per, Settings, Source};
+use super::Source;
 use crate::diagnostic::Diagnostic;
+use crate::driver::settings::{Limit, Per, Settings};
 use crate::reply::StreamId;
 use crate::time::Mono;
 

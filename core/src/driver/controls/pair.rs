@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use super::script::Response;
 use super::views::Views;
 use crate::command::Command;
+use crate::driver::message::Pair;
 use crate::engine::Engine;
 use crate::id::BrokerId;
 use crate::mutant::Mutant;
@@ -28,9 +29,6 @@ const MISSED: Duration = Duration::from_secs(15);
 
 /// How many brokers that hold no records are remembered.
 const OTHERS: usize = 64;
-
-/// The record brokers of a name, usually two, first choice first.
-pub(crate) type Pair = SmallVec<[BrokerId; 2]>;
 
 /// The brokers that can hold records.
 #[derive(Default)]

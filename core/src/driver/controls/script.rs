@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use super::io::Tag;
 use crate::command::Command;
+use crate::driver::message::Fault;
 use crate::engine::Engine;
 use crate::id::{BrokerId, OpId};
 use crate::op::{Call, OpError, Outcome};
 use crate::reply::Reply;
-use crate::send::Refused;
 use crate::time::{Mono, Now};
 
 pub(in crate::driver) fn word(value: impl ToString) -> Bytes {
@@ -20,17 +20,9 @@ pub(in crate::driver) fn word(value: impl ToString) -> Bytes {
 }
 
 /// The integers of a script's reply, up to its first other item.
-pub(super) fn numbers(reply: &Reply) -> Vec<u64> {
+pub(in crate::driver) fn numbers(reply: &Reply) -> Vec<u64> {
     let items = reply.view().items().into_iter().flatten();
     items.map_while(|item| u64::try_from(item.as_int()?).ok()).collect()
-}
-
-/// Why a script has no reply.
-#[derive(Debug)]
-pub(crate) enum Fault {
-    /// The broker is not ready, or the connection was lost. The script may have run.
-    Unavailable,
-    Refused(alloc::boxed::Box<Refused>),
 }
 
 /// The outcome of a script.

@@ -13,9 +13,10 @@ use bytes::Bytes;
 
 use super::Source;
 use super::io::{Io, Tag};
-use super::script::{Fault, Response, numbers, word};
+use super::script::{Response, numbers, word};
 use crate::command::Command;
 use crate::diagnostic::Diagnostic;
+use crate::driver::message::Fault;
 use crate::id::{BrokerId, DeliveryId};
 use crate::key;
 use crate::mutant::Mutant;

@@ -3,7 +3,8 @@
 use core::time::Duration;
 
 use super::{Group, Handlers, Topic};
-use crate::driver::controls::{InvalidSetting, Limit, Per, Pool};
+use crate::driver::settings::{InvalidSetting, Limit, Per, Pool};
+use crate::sync::Arc;
 
 impl Group {
     /// Applies a [`Limit`] that all workers share. With several, a message starts when all of them allow it.
@@ -35,7 +36,7 @@ impl Group {
     /// # }
     /// ```
     pub fn fair_by_key(mut self) -> Self {
-        self.controls.set_fair(Per::Key);
+        self.controls.fair = Some(Per::Key);
         self
     }
 
@@ -47,9 +48,9 @@ impl Group {
     /// If `name` is empty.
     pub fn fair_by_header(mut self, name: &str) -> Result<Self, InvalidSetting> {
         if name.is_empty() {
-            return Err(InvalidSetting::new("invalid fairness: the header name is empty"));
+            return Err(InvalidSetting("invalid fairness: the header name is empty".into()));
         }
-        self.controls.set_fair(Per::Header(name.into()));
+        self.controls.fair = Some(Per::Header(name.into()));
         Ok(self)
     }
 
@@ -62,7 +63,7 @@ impl Group {
     ///
     /// If `weight` is 0, or a group of another client uses the pool.
     pub fn pool(mut self, pool: &Pool, weight: u32) -> Result<Self, InvalidSetting> {
-        self.controls.join(pool, weight, self.topic.client().inbox())?;
+        self.controls.join(pool, weight, Arc::downgrade(self.topic.client().inbox()) as _)?;
         Ok(self)
     }
 

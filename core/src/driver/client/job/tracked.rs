@@ -7,8 +7,9 @@ use core::task::Poll;
 use bytes::Bytes;
 
 use super::{Job, Reject};
-use crate::driver::controls::{Controlled, MAX_TEXT, Note, Request};
-use crate::driver::message::Message;
+use crate::driver::controls::MAX_TEXT;
+use crate::driver::message::{ControlRequest, Message, Note};
+use crate::driver::settings::Controlled;
 
 impl Job {
     /// Sets the progress in the job's [status](crate::driver::Group::status), from 0 to 100. It is written once a second, so
@@ -57,7 +58,7 @@ impl Job {
     fn note(&self, note: Note) {
         if self.origin.controls.as_ref().is_some_and(Controlled::is_tracked) {
             // If the driver has stopped, other consumers get the message.
-            let _ = self.origin.inbox.push(Message::Control(Request::Note(self.delivery.delivery, note).into()));
+            let _ = self.origin.inbox.push(Message::Control(ControlRequest::Note(self.delivery.delivery, note).into()));
         }
     }
 }

@@ -10,14 +10,15 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::super::limit::{Bound, Measure};
-use super::super::pair::{Pair, RecordBrokers};
-use super::super::script::{Fault, Response};
+use super::super::pair::RecordBrokers;
+use super::super::script::Response;
 use super::limits::{BoundId, RETRY};
 use super::permits::{Permit, Permits};
 use super::tokens::Tokens;
 use crate::command::Command;
 use crate::diagnostic::Diagnostic;
+use crate::driver::message::{Fault, Pair};
+use crate::driver::settings::{Bound, Measure};
 use crate::id::BrokerId;
 use crate::key::{self, Key};
 use crate::mutant::Mutant;

@@ -7,12 +7,12 @@ use core::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::super::limit::{Bound, Per};
 use super::super::pair::RecordBrokers;
 use super::super::script::Response;
 use super::allowance::{Allowance, AllowanceId, CallTag, Context, Shared, Supply};
 use super::permits::Permit;
 use crate::diagnostic::Diagnostic;
+use crate::driver::settings::{Bound, Per};
 use crate::name::MessageId;
 use crate::time::Mono;
 

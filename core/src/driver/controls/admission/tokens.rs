@@ -6,10 +6,10 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::super::limit::Rate;
 use super::super::script::{numbers, word};
 use super::allowance::{Context, Grant, Output};
 use crate::command::Command;
+use crate::driver::settings::Rate;
 use crate::id::BrokerId;
 use crate::key::Key;
 use crate::reply::Reply;

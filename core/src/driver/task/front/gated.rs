@@ -3,9 +3,9 @@
 use alloc::boxed::Box;
 
 use super::Front;
-use crate::driver::controls::{Gates, Request};
+use crate::driver::controls::Gates;
 use crate::driver::inbox::Ticket;
-use crate::driver::message::Completion;
+use crate::driver::message::{Completion, ControlRequest};
 use crate::engine::Engine;
 use crate::time::{Mono, Now};
 
@@ -15,7 +15,7 @@ impl Front {
     }
 
     #[cold]
-    pub(super) fn on_control(&mut self, engine: &mut Engine, now: Now, request: Request) {
+    pub(super) fn on_control(&mut self, engine: &mut Engine, now: Now, request: ControlRequest) {
         let gates = self.gates.get_or_insert_with(|| Box::new(Gates::new(engine, now.mono)));
         gates.on_request(engine, now, request, &mut self.completions);
     }

@@ -6,9 +6,9 @@ use core::time::Duration;
 
 use super::Front;
 use super::closing::Closing;
-use crate::driver::controls::{Controlled, Note};
 use crate::driver::inbox::Ticket;
-use crate::driver::message::{Completion, Decision, Queue};
+use crate::driver::message::{Completion, Decision, Note, Queue};
+use crate::driver::settings::Controlled;
 use crate::driver::source::Source;
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};

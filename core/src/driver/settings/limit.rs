@@ -43,29 +43,29 @@ pub struct Limit {
 
 /// The part of a message that names its tenant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::driver) enum Per {
+pub(crate) enum Per {
     Header(String),
     Key,
 }
 
 /// One number of a limit.
 #[derive(Debug, PartialEq)]
-pub(super) struct Bound {
-    pub(super) name: String,
-    pub(super) measure: Measure,
+pub(crate) struct Bound {
+    pub(crate) name: String,
+    pub(crate) measure: Measure,
     /// `None` if it covers all messages together.
-    pub(super) per: Option<Per>,
+    pub(crate) per: Option<Per>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Measure {
+pub(crate) enum Measure {
     Running(u32),
     Rate(Rate),
 }
 
 /// Starts per second.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Rate(pub(super) f64);
+pub(crate) struct Rate(pub(crate) f64);
 
 impl Limit {
     /// Creates a limit that still needs a rate or a concurrency. `name` follows the rules for topic names.
@@ -113,7 +113,7 @@ impl Limit {
         Self { per: Some(Per::Header(name.into())), ..self }
     }
 
-    pub(super) fn check(&self) -> Result<(), InvalidSetting> {
+    pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
         let problem = match self {
             Self { name, .. } if !is_name(name) => {
                 return Err(InvalidSetting(format!("invalid limit: {}", BadName(name.clone()))));
@@ -139,19 +139,19 @@ impl Limit {
         Err(InvalidSetting(format!("invalid limit {}: {problem}", self.name)))
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    pub(super) fn per_second(&self) -> Option<Rate> {
+    pub(crate) fn per_second(&self) -> Option<Rate> {
         self.rate.map(Rate)
     }
 
-    pub(super) fn per(&self) -> Option<&Per> {
+    pub(crate) fn per(&self) -> Option<&Per> {
         self.per.as_ref()
     }
 
-    pub(super) fn bounds(&self) -> impl Iterator<Item = Bound> {
+    pub(crate) fn bounds(&self) -> impl Iterator<Item = Bound> {
         let all = [
             (self.concurrency.map(Measure::Running), None),
             (self.concurrency_each.map(Measure::Running), self.per.clone()),
@@ -161,7 +161,7 @@ impl Limit {
     }
 
     /// The numbers, as consumers register them and the doctor shows them.
-    pub(super) fn describe(&self) -> impl fmt::Display {
+    pub(crate) fn describe(&self) -> impl fmt::Display {
         let per = match &self.per {
             None => String::new(),
             Some(Per::Key) => " per key".into(),
@@ -176,14 +176,14 @@ impl Limit {
 
 impl Per {
     /// The name of the entry field.
-    pub(super) fn field(&self) -> String {
+    pub(crate) fn field(&self) -> String {
         match self {
             Self::Key => "key".into(),
             Self::Header(name) => format!("h:{name}"),
         }
     }
 
-    pub(super) fn value<'a>(&self, delivery: &'a Delivery) -> &'a [u8] {
+    pub(crate) fn value<'a>(&self, delivery: &'a Delivery) -> &'a [u8] {
         let value = match self {
             Self::Key => delivery.key(),
             Self::Header(name) => delivery.tenant_header(name),
@@ -194,7 +194,7 @@ impl Per {
 
 impl Bound {
     /// The most messages that could start in a short `time`, at least one.
-    pub(super) fn within(&self, time: Duration) -> usize {
+    pub(crate) fn within(&self, time: Duration) -> usize {
         match self.measure {
             Measure::Running(most) => most as usize,
             Measure::Rate(rate) => rate.within(time),
@@ -202,7 +202,7 @@ impl Bound {
     }
 
     /// Grants are taken in this order. Permits are cheap to return, and a tenant over its rate uses no token of the others.
-    pub(super) fn rank(&self) -> u8 {
+    pub(crate) fn rank(&self) -> u8 {
         match (self.measure, &self.per) {
             (Measure::Running(_), None) => 0,
             (Measure::Running(_), Some(_)) => 1,
@@ -214,12 +214,12 @@ impl Bound {
 
 impl Rate {
     /// The tokens in `time`, at least one.
-    pub(super) fn within(self, time: Duration) -> usize {
+    pub(crate) fn within(self, time: Duration) -> usize {
         (self.0 * time.as_secs_f64()).ceil().max(1.0) as usize
     }
 
     /// The time that `tokens` take.
-    pub(super) fn time_of(self, tokens: usize) -> Duration {
+    pub(crate) fn time_of(self, tokens: usize) -> Duration {
         Duration::try_from_secs_f64(tokens as f64 / self.0).unwrap_or(Duration::MAX)
     }
 }

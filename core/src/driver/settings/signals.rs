@@ -9,7 +9,7 @@ use crate::id::DeliveryId;
 use crate::sync::Mutex;
 
 #[derive(Debug)]
-pub(in crate::driver) struct Signals {
+pub(crate) struct Signals {
     state: Mutex<State>,
     is_holding: AtomicBool,
 }
@@ -21,24 +21,24 @@ struct State {
 }
 
 impl Signals {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { state: Mutex::new(State::default()), is_holding: AtomicBool::new(false) }
     }
 
     /// Whether the gate holds messages back, has snoozed some that are not back yet, or tenants wait for a limit.
-    pub(in crate::driver) fn is_holding(&self) -> bool {
+    pub(crate) fn is_holding(&self) -> bool {
         self.is_holding.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_holding(&self, is_holding: bool) {
+    pub(crate) fn set_holding(&self, is_holding: bool) {
         self.is_holding.store(is_holding, Ordering::Relaxed);
     }
 
-    pub(in crate::driver) fn is_interrupted(&self, delivery: DeliveryId) -> bool {
+    pub(crate) fn is_interrupted(&self, delivery: DeliveryId) -> bool {
         self.state.lock().interrupted.contains(&delivery)
     }
 
-    pub(in crate::driver) fn poll_interrupted(&self, delivery: DeliveryId, cx: &Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_interrupted(&self, delivery: DeliveryId, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.state.lock();
         if state.interrupted.contains(&delivery) {
             return Poll::Ready(());
@@ -50,7 +50,7 @@ impl Signals {
         Poll::Pending
     }
 
-    pub(super) fn interrupt(&self, delivery: DeliveryId) {
+    pub(crate) fn interrupt(&self, delivery: DeliveryId) {
         let mut state = self.state.lock();
         state.interrupted.insert(delivery);
         let wakers = state.wakers.remove(&delivery);
@@ -58,7 +58,7 @@ impl Signals {
         wakers.into_iter().flatten().for_each(Waker::wake);
     }
 
-    pub(super) fn forget(&self, delivery: DeliveryId) {
+    pub(crate) fn forget(&self, delivery: DeliveryId) {
         let mut state = self.state.lock();
         state.interrupted.remove(&delivery);
         let wakers = state.wakers.remove(&delivery);

@@ -8,7 +8,7 @@ use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 
 use super::Error;
-use super::run::{Run, Stopper, Stopping};
+use super::client::run::{Run, Stopper, Stopping};
 use crate::driver::{Recurring, RecurringRun};
 
 /// Runs any mix of [runners](Run), recurring jobs and your own tasks until a signal or an error, and then stops them cleanly.

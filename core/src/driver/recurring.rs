@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_types, reason = "applications get the time of a tick; no clock is read")]
 
+mod schedule;
 mod scheduler;
 mod ticks;
 
@@ -16,9 +17,10 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 use std::time::SystemTime;
 
+pub use self::schedule::Schedule;
+use self::schedule::time_of;
 use self::scheduler::drive;
-use super::schedule::time_of;
-use super::{InvalidSetting, Schedule};
+use super::InvalidSetting;
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::Error;
 use crate::driver::client::verdict::describe;

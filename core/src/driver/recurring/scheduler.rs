@@ -9,9 +9,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use core::fmt;
-use core::future::poll_fn;
-use core::pin::{Pin, pin};
-use core::task::Poll;
+use core::pin::pin;
 use core::time::Duration;
 use std::time::SystemTime;
 
@@ -20,11 +18,10 @@ use super::{Recurring, text};
 use crate::diagnostic::Diagnostic;
 use crate::driver::admin;
 use crate::driver::client::{BrokerInfo, Client, Error, Stopped};
-use crate::driver::controls::gates::Request;
-use crate::driver::controls::pair::Pair;
-use crate::driver::controls::schedule::time_of;
-use crate::driver::controls::script::{Fault, numbers, word};
-use crate::driver::message::{self, Completion};
+use crate::driver::controls::{numbers, word};
+use crate::driver::message::{self, Completion, ControlRequest, Fault, Pair};
+use crate::driver::recurring::schedule::time_of;
+use crate::driver::wakers::race;
 use crate::key;
 use crate::mutant::Mutant;
 use crate::script::Lua;
@@ -79,10 +76,8 @@ where
 }
 
 /// The output of `work`, or `None` if `signal` completes first.
-async fn unless<T>(mut signal: Pin<&mut impl Future>, work: impl Future<Output = T>) -> Option<T> {
-    let mut work = pin!(work);
-    poll_fn(|cx| if signal.as_mut().poll(cx).is_ready() { Poll::Ready(None) } else { work.as_mut().poll(cx).map(Some) })
-        .await
+async fn unless<T>(signal: impl Future, work: impl Future<Output = T>) -> Option<T> {
+    race(signal, work).await.err()
 }
 
 /// One process's part in a schedule. Times are Unix milliseconds.
@@ -136,7 +131,8 @@ impl<'a> Scheduler<'a> {
 
     /// All brokers, beginning with the record pair, and a random number.
     async fn brokers(&self) -> Result<(Pair, u64), Stopped> {
-        let request = |ticket| message::Message::Control(Request::Pair(self.member.as_str().into(), ticket).into());
+        let request =
+            |ticket| message::Message::Control(ControlRequest::Pair(self.member.as_str().into(), ticket).into());
         match self.client().inbox().push_with_ticket(request).await {
             Ok(Completion::Pair(pair)) => Ok(*pair),
             _ => Err(Stopped),
@@ -159,7 +155,7 @@ impl<'a> Scheduler<'a> {
             let args = [last, next, if has_claim { tick } else { 0 }, self.id, claim, record, sent].map(word);
             let args = args.into_iter().chain([self.job.schedule.identity().into()]);
             let call = Lua::Recur.call(&keys, [word(&self.member)].into_iter().chain(args));
-            let request = |ticket| message::Message::Control(Request::Script(broker, call, ticket).into());
+            let request = |ticket| message::Message::Control(ControlRequest::Script(broker, call, ticket).into());
             let Ok(Completion::Script(result)) = self.client().inbox().push_with_ticket(request).await else {
                 return Err(Stopped);
             };
@@ -203,7 +199,7 @@ impl<'a> Scheduler<'a> {
                 }
                 None => POLL,
             };
-            let changed = pin!(self.client().until(|fleet| ready(fleet) != before));
+            let changed = self.client().until(|fleet| ready(fleet) != before);
             unless(changed, self.client().poll_pause(HEARTBEAT, pause)).await.transpose()?;
         }
     }
@@ -249,12 +245,8 @@ impl<'a> Scheduler<'a> {
         tick: u64,
         message: impl Future<Output = Result<Message, String>>,
     ) -> Result<Option<Message>, Stopped> {
-        let (mut message, mut timeout) = (pin!(message), pin!(self.client().sleep(BUILD_TIMEOUT)));
-        let in_time = poll_fn(|cx| match message.as_mut().poll(cx) {
-            Poll::Pending => timeout.as_mut().poll(cx).map(|_| Err(format!("timeout after {BUILD_TIMEOUT:?}"))),
-            built @ Poll::Ready(_) => built,
-        });
-        let built = self.keeping_claim(tick, in_time).await?;
+        let in_time = self.keeping_claim(tick, race(message, self.client().sleep(BUILD_TIMEOUT))).await?;
+        let built = in_time.unwrap_or_else(|_| Err(format!("timeout after {BUILD_TIMEOUT:?}")));
         self.build_pause = if built.is_ok() { POLL } else { BUILD_PAUSE.min(self.build_pause * 2) };
         if let Err(why) = &built {
             self.warn(&format!("building the message for {} failed: {why}", text(tick))).await?;
@@ -280,18 +272,13 @@ impl<'a> Scheduler<'a> {
 
     /// Awaits `work`, and renews the claim of `tick` meanwhile.
     async fn keeping_claim<T>(&mut self, tick: u64, work: impl Future<Output = T>) -> Result<T, Stopped> {
-        let mut work = pin!(work);
-        let mut renew = Box::pin(async {
+        let renew = Box::pin(async {
             loop {
                 self.client().sleep(CLAIM_RENEWAL).await?;
                 self.write(tick).await?;
             }
         });
-        poll_fn(|cx| match work.as_mut().poll(cx) {
-            Poll::Ready(output) => Poll::Ready(Ok(output)),
-            Poll::Pending => renew.as_mut().poll(cx),
-        })
-        .await
+        race(work, renew).await.or_else(|stopped| stopped)
     }
 
     /// Records that a tick was sent or skipped, at once, because the scheduler may be about to stop.

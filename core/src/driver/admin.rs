@@ -70,7 +70,6 @@ pub use reports::{GroupReport, PartitionReport, TopicOnBroker, TopicReport};
 pub use retain::Retained;
 pub use roster::{RosterEntry, RosterState};
 pub use scheduled_list::{ScheduledMessage, ScheduledSelection};
-pub(super) use scope::Shared;
 pub use snapshot::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
     ShardSnapshot, Snapshot, TenantSnapshot, TopicKind, TopicSnapshot,

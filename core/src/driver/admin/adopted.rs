@@ -35,7 +35,7 @@ impl Broker {
             }
             forbidden.extend(key::parse_partition(marker).map(|(topic, _)| topic.into()));
             let client = &self.admin.client;
-            if client.admin_shared().forbidden_streams.lock().insert(marker.clone()) {
+            if self.admin.shared().forbidden_streams.lock().insert(marker.clone()) {
                 let message = format!("cannot read the adopted stream {:?}: the ACL forbids its key", stream.as_str());
                 let warning = Diagnostic::warning("stream_forbidden", message).with_broker(self.info.address.clone());
                 client.report(

@@ -29,7 +29,6 @@ use core::pin::Pin;
 use self::brokers::Refusals;
 use self::failures::Failures;
 pub use self::finding::Finding;
-pub(super) use self::permissions::configured_user;
 use self::probes::Probes;
 use self::progress::Subject;
 use self::replication::ReplicaChecks;
@@ -175,16 +174,17 @@ impl Doctor {
 
     async fn check_brokers(&mut self, snapshot: &Snapshot) -> Vec<Finding> {
         let (client, commands) = (&self.admin.client, &self.commands);
-        let (shared, fleet) = (client.admin_shared(), client.fleet());
+        let fleet = client.fleet();
+        let user = permissions::configured_user(client.options());
         let mut findings = brokers::check(snapshot, &fleet, commands);
-        findings.extend(brokers::unlisted(snapshot, &shared.options.config().brokers, commands));
+        findings.extend(brokers::unlisted(snapshot, &client.options().config().brokers, commands));
         findings.extend(brokers::missing(snapshot, self.expected_brokers));
         findings.extend(self.refusals.check(&client.signature_refusals().await.unwrap_or_default(), snapshot.taken_ms));
         for broker in snapshot.brokers.iter().filter(|broker| brokers::answers(broker)) {
             let probe = self.probes.broker(broker.id);
             let settings = settings::check(snapshot, broker, probe.map(|probe| &probe.settings), commands);
             let access = probe.and_then(|probe| probe.access.as_ref());
-            let permissions = permissions::check(snapshot, broker, access, shared.user.as_deref(), client.namespace());
+            let permissions = permissions::check(snapshot, broker, access, user.as_deref(), client.namespace());
             let ahead = probe.and_then(|probe| probe.ahead.as_ref()).map(|ahead| entry_ids::check(ahead, commands));
             findings.extend(settings.into_iter().chain(permissions).chain(ahead).map(|finding| finding.on(broker)));
         }
@@ -196,7 +196,7 @@ impl Doctor {
         findings.extend(join_all(checks.collect()).await.into_iter().flatten());
         findings.extend_from_slice(self.replicas.check(&self.admin, snapshot).await);
         findings.extend(fleet::check(snapshot, commands));
-        findings.extend(certificates::check(snapshot, &shared.certificates));
+        findings.extend(certificates::check(snapshot, client.certificates()));
         findings
     }
 }

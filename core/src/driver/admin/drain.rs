@@ -503,7 +503,7 @@ impl Drain {
     }
 
     fn is_mutant(&self, mutant: Mutant) -> bool {
-        self.admin.client.admin_shared().mutant == Some(mutant)
+        self.admin.client.is_mutant(mutant)
     }
 
     fn note_namespaces(&self, names: Vec<String>) {

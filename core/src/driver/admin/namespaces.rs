@@ -8,16 +8,8 @@ use alloc::format;
 use alloc::string::String;
 
 use super::Broker;
-use crate::driver::client::{Client, Error};
+use crate::driver::client::Error;
 use crate::key;
-
-impl Client {
-    /// The client's [namespace](crate::options::Options::namespace), without a final colon.
-    #[must_use]
-    pub fn namespace(&self) -> Option<&str> {
-        self.admin_shared().namespace.as_deref()
-    }
-}
 
 /// The namespaces on one broker, relative to the client's own.
 #[derive(Clone, Debug, Default)]

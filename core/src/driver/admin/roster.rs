@@ -68,7 +68,7 @@ impl Admin {
         let Some(first) = fleet.iter().filter(|info| !info.is_static).map(|info| info.joined).min() else {
             return Ok(Vec::new());
         };
-        self.client.admin_shared().has_awaited_roster.store(true, Ordering::Relaxed);
+        self.shared().has_awaited_roster.store(true, Ordering::Relaxed);
         let began = self.client.now().await?;
         let roster = self.read_roster().await;
         let now_ms = began.wall.0.try_into().unwrap_or(0);
@@ -201,8 +201,8 @@ impl Admin {
 
     /// The discovered brokers that have gone without a drain, and may return with jobs.
     pub(super) async fn vanished(&self) -> Result<Vec<Endpoint>, Error> {
-        let shared = self.client.admin_shared();
-        if !shared.options.finds_brokers() {
+        let shared = self.shared();
+        if !self.client.options().finds_brokers() {
             return Ok(Vec::new());
         }
         let (now, stores) = (self.client.now().await?, self.client.view().stores.lock().clone());
@@ -283,7 +283,7 @@ impl Broker {
     /// Whether the members in this broker's copy may be copied to others. Clients send their password to those, so an unsigned
     /// announcement is not enough.
     fn is_trusted(&self) -> bool {
-        let has_keys = self.admin.client.admin_shared().options.key_source().is_some();
+        let has_keys = self.admin.client.options().key_source().is_some();
         self.info.is_static || self.info.announcements == 0 || has_keys
     }
 

@@ -13,34 +13,21 @@ use core::time::Duration;
 use super::drain::{PROMOTION_NOTICE_MS, Replicas};
 use super::roster::Roster;
 use super::{Admin, Broker};
-use crate::config::Endpoint;
+use crate::config::{Endpoint, Timing};
 use crate::diagnostic::Diagnostic;
 use crate::driver::ErrorKind;
-use crate::driver::certificates::Certificates;
 use crate::driver::client::{BrokerInfo, Error};
 use crate::driver::controls::DISCOVERY;
 use crate::driver::wakers::race;
 use crate::id::BrokerId;
-use crate::mutant::Mutant;
 use crate::op::OpError;
-use crate::options::Options;
 use crate::reply::ErrorClass;
 use crate::send::NotSent;
 use crate::sync::{Arc, Mutex};
 use crate::time::Mono;
 
-/// Settings and state common to all admin handles of a client.
-#[derive(Debug)]
-pub(in crate::driver) struct Shared {
-    send_init: Duration,
-    connect: Duration,
-    pub(super) namespace: Option<String>,
-    /// The ACL user, if it is the same for all brokers.
-    pub(super) user: Option<String>,
-    pub(super) certificates: Arc<Certificates>,
-    pub(super) mutant: Option<Mutant>,
-    /// The client's options, for the doctor's connections to replicas.
-    pub(super) options: Options,
+/// State common to all admin handles of a client.
+pub(super) struct Shared {
     pub(super) has_awaited_roster: AtomicBool,
     /// The roster, and when the lookup of a job has read it.
     pub(super) roster: Mutex<Option<(Mono, Arc<Roster>)>>,
@@ -50,42 +37,6 @@ pub(in crate::driver) struct Shared {
     reported: Mutex<BTreeSet<BrokerId>>,
     /// The markers of the adopted streams whose refusal has been reported.
     pub(super) forbidden_streams: Mutex<BTreeSet<String>>,
-}
-
-impl Shared {
-    pub(in crate::driver) fn new(options: &Options) -> Self {
-        let config = options.config();
-        let namespace = options.settings().namespace.as_deref().map(|name| name.trim_end_matches(':').into());
-        let (send_init, connect) = (config.timing.send_init, config.timing.connect);
-        let (user, certificates) = (super::doctor::configured_user(options), Arc::new(Certificates::new()));
-        let (reported, forbidden_streams) = (Mutex::new(BTreeSet::new()), Mutex::new(BTreeSet::new()));
-        let mutant = Mutant::ALL.iter().copied().find(|mutant| config.is_mutant(*mutant));
-        let (options, has_awaited_roster) = (options.clone(), AtomicBool::new(false));
-        Self {
-            send_init,
-            connect,
-            namespace,
-            user,
-            certificates,
-            mutant,
-            options,
-            has_awaited_roster,
-            roster: Mutex::new(None),
-            unreplicated: Mutex::new(Vec::new()),
-            reported,
-            forbidden_streams,
-        }
-    }
-
-    /// How long a new client may take to try a broker. With bootstrap addresses, it can wait for the roster too.
-    fn connect_limit(&self) -> Duration {
-        let roster = if self.options.bootstraps() { DISCOVERY } else { Duration::ZERO };
-        self.connect.saturating_add(roster).min(self.send_init)
-    }
-
-    pub(in crate::driver) fn certificates(&self) -> Arc<Certificates> {
-        Arc::clone(&self.certificates)
-    }
 }
 
 /// Whether a call modifies the brokers.
@@ -105,6 +56,16 @@ pub(super) struct Scope {
 }
 
 impl Admin {
+    pub(super) fn shared(&self) -> &Shared {
+        self.client.extension(|| Shared {
+            has_awaited_roster: AtomicBool::new(false),
+            roster: Mutex::new(None),
+            unreplicated: Mutex::new(Vec::new()),
+            reported: Mutex::new(BTreeSet::new()),
+            forbidden_streams: Mutex::new(BTreeSet::new()),
+        })
+    }
+
     /// Waits for the fleet and records the members that are not ready.
     pub(super) async fn scope(&self, access: Access) -> Result<Scope, Error> {
         self.wait_for_fleet().await?;
@@ -113,7 +74,7 @@ impl Admin {
         if scope.brokers.is_empty() {
             return Err(NO_BROKER);
         }
-        self.client.admin_shared().reported.lock().retain(|id| fleet.iter().any(|info| info.id == *id));
+        self.shared().reported.lock().retain(|id| fleet.iter().any(|info| info.id == *id));
         for info in fleet.iter().filter(|info| !info.ready) {
             match &info.unready {
                 Some(why) => scope.miss(info, &why.reason.to_string()),
@@ -126,8 +87,7 @@ impl Admin {
 
     /// Waits up to `timing.send_init` for the first broker, then briefly for the others of a client that has just started.
     pub(super) async fn wait_for_fleet(&self) -> Result<(), Error> {
-        let shared = self.client.admin_shared();
-        if !self.wait(shared.send_init, |fleet| fleet.iter().any(|info| info.ready)).await? {
+        if !self.wait(self.timing().send_init, |fleet| fleet.iter().any(|info| info.ready)).await? {
             return Err(NO_BROKER);
         }
         self.wait_for_others().await
@@ -135,24 +95,32 @@ impl Admin {
 
     /// Waits briefly for the members of a client that has just started. Succeeds if there are none.
     pub(super) async fn wait_for_members(&self) -> Result<(), Error> {
-        let shared = self.client.admin_shared();
-        let limit = if shared.options.bootstraps() { shared.connect_limit() } else { DISCOVERY };
-        self.wait(limit.min(shared.send_init), |fleet| !fleet.is_empty()).await?;
+        let limit = if self.client.options().bootstraps() { self.connect_limit() } else { DISCOVERY };
+        self.wait(limit.min(self.timing().send_init), |fleet| !fleet.is_empty()).await?;
         self.wait_for_others().await
     }
 
     async fn wait_for_others(&self) -> Result<(), Error> {
-        let shared = self.client.admin_shared();
-        let is_announced = |info: &&BrokerInfo| !info.is_static && shared.options.config().discovery.is_some();
+        let is_announced = |info: &&BrokerInfo| !info.is_static && self.client.options().config().discovery.is_some();
         if let Some(joined) = self.client.fleet().iter().filter(is_announced).map(|info| info.joined).min() {
             let listened = self.client.inspect().await?.at.since(joined);
-            self.wait(DISCOVERY.min(shared.send_init).saturating_sub(listened), |_| false).await?;
+            self.wait(DISCOVERY.min(self.timing().send_init).saturating_sub(listened), |_| false).await?;
         }
-        if !shared.has_awaited_roster.load(Ordering::Relaxed) {
-            self.wait_for_roster(shared.send_init).await?;
+        if !self.shared().has_awaited_roster.load(Ordering::Relaxed) {
+            self.wait_for_roster(self.timing().send_init).await?;
         }
         let is_known = |info: &BrokerInfo| info.ready || info.leaving || info.unready.is_some();
-        self.wait(shared.connect_limit(), |fleet| fleet.iter().all(is_known)).await.map(drop)
+        self.wait(self.connect_limit(), |fleet| fleet.iter().all(is_known)).await.map(drop)
+    }
+
+    /// How long a new client may take to try a broker. With bootstrap addresses, it can wait for the roster too.
+    fn connect_limit(&self) -> Duration {
+        let roster = if self.client.options().bootstraps() { DISCOVERY } else { Duration::ZERO };
+        self.timing().connect.saturating_add(roster).min(self.timing().send_init)
+    }
+
+    fn timing(&self) -> &Timing {
+        &self.client.options().config().timing
     }
 
     /// Waits until the fleet satisfies `wanted`. Returns false on timeout.
@@ -172,12 +140,11 @@ impl Admin {
     /// Waits for the fleet and returns the ready broker with this address.
     pub(super) async fn broker_at(&self, address: &Endpoint) -> Result<Broker, Error> {
         self.wait_for_fleet().await?;
-        let shared = self.client.admin_shared();
         if let Some(first) =
-            self.client.fleet().iter().map(|info| info.joined).min().filter(|_| shared.options.bootstraps())
+            self.client.fleet().iter().map(|info| info.joined).min().filter(|_| self.client.options().bootstraps())
         {
             // A lost or drained broker joins a new client only after it has answered.
-            let left = (first + shared.connect).since(self.client.now().await?.mono);
+            let left = (first + self.timing().connect).since(self.client.now().await?.mono);
             let is_tried = |info: &BrokerInfo| info.address == *address && (info.ready || info.unready.is_some());
             self.wait(left, |fleet| fleet.iter().any(is_tried)).await?;
         }
@@ -220,7 +187,7 @@ impl Scope {
 
     /// Records that a broker replied, so that its next outage is reported again.
     pub(super) fn reached(&self, broker: &BrokerInfo) {
-        self.admin.client.admin_shared().reported.lock().remove(&broker.id);
+        self.admin.shared().reported.lock().remove(&broker.id);
     }
 
     /// Removes the broker at `index` after it failed. Returns the error unless it is an outage and another broker remains.
@@ -240,7 +207,7 @@ impl Scope {
         admin.coverage.lock().add_unavailable(address, cause);
         let diagnostic = match self.access {
             _ if admin.allows_partial => return,
-            Access::Read if !admin.client.admin_shared().reported.lock().insert(broker.id) => return,
+            Access::Read if !admin.shared().reported.lock().insert(broker.id) => return,
             Access::Read => Diagnostic::warning("partial_result", format!("admin results omit {address}: {cause}")),
             Access::Change => {
                 Diagnostic::warning("partial_change", format!("an admin change missed {address}: {cause}"))
@@ -274,7 +241,7 @@ impl Scope {
         let mut lost =
             self.each(|broker| async move { Replicas::of(&broker, Some(Replicas::default())).await }).await?;
         lost.retain(|replicas| replicas.has_lost_all());
-        let awaited = &self.admin.client.admin_shared().unreplicated;
+        let awaited = &self.admin.shared().unreplicated;
         if lost.len() < self.brokers.len().min(least) || *awaited.lock() == lost {
             return Ok(false);
         }

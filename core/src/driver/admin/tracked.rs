@@ -25,7 +25,6 @@ use crate::driver::client::Error;
 use crate::driver::controls::Registration;
 use crate::driver::message::{Completion, Message};
 use crate::key::{self, Key};
-use crate::mutant::Mutant;
 use crate::name::{MessageId, is_name};
 use crate::reply::Reply;
 use crate::topic::run::Run;
@@ -174,10 +173,6 @@ impl Admin {
             Ok(Completion::Run(first)) => Ok(first),
             _ => Err(Error::Stopped),
         }
-    }
-
-    pub(in crate::driver) fn is_mutant(&self, mutant: Mutant) -> bool {
-        self.client.admin_shared().options.config().is_mutant(mutant)
     }
 }
 

@@ -20,15 +20,18 @@ pub(super) mod verdict;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::any::Any;
 use core::fmt;
 use core::future::poll_fn;
+use core::panic::{RefUnwindSafe, UnwindSafe};
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
+use std::sync::OnceLock;
 
 use futures_core::Stream;
 
-use super::admin;
+use super::certificates::Certificates;
 #[cfg(feature = "lists")]
 use super::client::list::Sender;
 pub use super::error::{Error, InUse, Stopped};
@@ -43,6 +46,7 @@ use super::telemetry::{HandlerSpans, Handling, OperationSpan, Spans};
 use crate::command::Command;
 use crate::engine::Engine;
 use crate::id::BrokerId;
+use crate::mutant::Mutant;
 use crate::op::{Call, Op, Outcome, Prefetch, Send, Stored};
 use crate::options::Options;
 use crate::output::Delivery;
@@ -80,7 +84,7 @@ pub(super) const BACKGROUND_GRACE: Duration = Duration::from_secs(5);
 pub struct Client {
     handle: Handle<Message, Completion>,
     fleet: Arc<FleetView>,
-    admin: Arc<admin::Shared>,
+    shared: Arc<Shared>,
     spans: Option<Arc<Spans>>,
     /// Set only in a simulation.
     activity: Option<Arc<activity::Activity>>,
@@ -88,6 +92,12 @@ pub struct Client {
     pub(super) has_threads: bool,
     #[cfg(feature = "lists")]
     sender: Arc<Sender>,
+}
+
+struct Shared {
+    options: Options,
+    certificates: Arc<Certificates>,
+    extension: OnceLock<Box<dyn Any + core::marker::Send + Sync + UnwindSafe + RefUnwindSafe>>,
 }
 
 impl Client {
@@ -99,9 +109,10 @@ impl Client {
             bytes: usize::try_from(config.limits.backlog_bytes).unwrap_or(usize::MAX),
         };
         let fleet = Arc::new(FleetView::new());
+        let certificates = Arc::new(Certificates::new());
         Self {
             handle: Handle::new(&Inbox::new(credits)),
-            admin: Arc::new(admin::Shared::new(options)),
+            shared: Arc::new(Shared { options: options.clone(), certificates, extension: OnceLock::new() }),
             spans: Spans::of(options, &fleet).map(Arc::new),
             activity: None,
             has_threads: true,
@@ -148,6 +159,12 @@ impl Client {
     #[must_use]
     pub fn fleet(&self) -> Arc<Vec<BrokerInfo>> {
         self.fleet.brokers()
+    }
+
+    /// The client's [namespace](crate::options::Options::namespace), without a final colon.
+    #[must_use]
+    pub fn namespace(&self) -> Option<&str> {
+        self.options().settings().namespace.as_deref().map(|name| name.trim_end_matches(':'))
     }
 
     /// Returns a stream of future fleet changes. Prefer [`diagnostics`](Self::diagnostics), which also reports faults.
@@ -249,8 +266,25 @@ impl Client {
         &self.sender
     }
 
-    pub(super) fn admin_shared(&self) -> &admin::Shared {
-        &self.admin
+    pub(super) fn options(&self) -> &Options {
+        &self.shared.options
+    }
+
+    pub(super) fn certificates(&self) -> &Arc<Certificates> {
+        &self.shared.certificates
+    }
+
+    pub(super) fn is_mutant(&self, mutant: Mutant) -> bool {
+        self.options().config().is_mutant(mutant)
+    }
+
+    /// The state that an upper layer keeps for all clones of this client. There is room for one type.
+    pub(super) fn extension<T: Any + core::marker::Send + Sync + UnwindSafe + RefUnwindSafe>(
+        &self,
+        new: fn() -> T,
+    ) -> &T {
+        let state: &dyn Any = &**self.shared.extension.get_or_init(|| Box::new(new()));
+        state.downcast_ref().expect("only the admin layer extends a client")
     }
 
     pub(super) fn read(&self, read: fn(&Engine, Now) -> Completion) -> Receipt<Message, Completion> {

@@ -207,7 +207,7 @@ impl<'a> Scheduler<'a> {
     /// Claims a tick, and skips it if it must not overlap the previous one. Returns whether to send it now.
     async fn claim(&mut self, tick: u64) -> Result<bool, Stopped> {
         let job = self.job;
-        if self.client().admin().is_mutant(Mutant::TickUnclaimed) {
+        if self.client().is_mutant(Mutant::TickUnclaimed) {
             return Ok(true);
         }
         let Some((now, true)) = self.write(tick).await? else { return Ok(false) };

@@ -32,7 +32,7 @@ impl<N: Net> Dialler<N> {
         let settings = &options.settings().connection;
         let connector = settings
             .uses_any_tls()
-            .then(|| Connector::new(&settings.tls, client.admin_shared().certificates()))
+            .then(|| Connector::new(&settings.tls, client.certificates().clone()))
             .transpose()?;
         Ok(Self { net, tls: connector.map(|connector| Box::new((settings.clone(), connector))) })
     }

@@ -72,7 +72,7 @@ pub(super) struct Access {
 }
 
 /// The ACL user of all brokers. `None` if their URLs name different users, or a callback names the user.
-pub(in crate::driver::admin) fn configured_user(options: &Options) -> Option<String> {
+pub(super) fn configured_user(options: &Options) -> Option<String> {
     let config = options.config();
     let fleet = match &options.settings().connection.credentials {
         None => config.credentials.clone(),

@@ -106,7 +106,7 @@ impl ReplicaChecks {
         let Some(connect) = self.connect.filter(|_| snapshot.taken_ms.abs_diff(self.taken_ms) >= FRESH_MS) else {
             return &self.findings;
         };
-        let options = &admin.client.admin_shared().options;
+        let options = admin.client.options();
         // Each address with the one whose URL applies to it. The fleet omits a listed replica while its primary is ready.
         let mut targets: BTreeMap<Endpoint, &Endpoint> = BTreeMap::new();
         for primary in snapshot.brokers.iter().filter(|broker| broker.state.was_read()) {

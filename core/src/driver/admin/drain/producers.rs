@@ -46,7 +46,7 @@ impl Drain {
     }
 
     async fn close_connections(&self, source: &Broker, is_selected: impl Fn(&str) -> bool) -> Result<bool, Error> {
-        let own = self.admin.client.admin_shared().options.config().service.as_deref();
+        let own = self.admin.client.options().config().service.as_deref();
         let closed = async {
             let list = source.read(words(["CLIENT", "LIST"]), |reply: &Reply| Some(reply.clone())).await?;
             for line in list.view().as_str().unwrap_or_default().lines().filter(|line| is_selected(line)) {

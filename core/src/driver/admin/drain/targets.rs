@@ -298,7 +298,7 @@ impl Target {
         let known = drain.history.lock().replicas(&broker.info.address);
         let (store, info) = (broker.store().await?, broker.info_text(None).await?);
         let replicas = Replicas::from_info(&broker, info.as_deref(), known).await?;
-        let is_strict = drain.admin.client.admin_shared().options.config().placement == Placement::Strict;
+        let is_strict = drain.admin.client.options().config().placement == Placement::Strict;
         let seed = fnv1a(if is_strict { broker.info.address.to_string() } else { store.clone() }.as_bytes());
         let times = [source.now_ms().await?, broker.now_ms().await?, source.now_ms().await?];
         let [before, there, after] = times.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));

@@ -66,7 +66,7 @@ impl Admin {
             (State::Drained, false) => Some(State::Up),
             _ => None,
         };
-        let is_shared = self.client.admin_shared().options.bootstraps();
+        let is_shared = self.client.options().bootstraps();
         let warning = match self.edit_listing(address, is_shared, decide).await {
             Ok(Some(_)) if is_drained && self.client.namespace().is_some() => {
                 Diagnostic::warning("drain_other_namespaces", "the broker now gets no messages in any namespace")
@@ -81,7 +81,7 @@ impl Admin {
     /// Discards the inherited rosters that [`add_to_roster`](Self::add_to_roster) would merge: those of the new server, and of
     /// unlisted bootstrap servers. A fixed list may know a member by an unlisted address.
     pub(super) async fn discard_inherited_rosters(&self, new: &Endpoint) -> Result<(), Error> {
-        let seeds = self.client.admin_shared().options.bootstrap_addresses();
+        let seeds = self.client.options().bootstrap_addresses();
         let is_candidate =
             |it: &&Broker| it.info.address == *new || (!it.info.is_static && seeds.contains(&it.info.address));
         for broker in self.ready_in(&self.client.fleet()).iter().filter(is_candidate) {
@@ -95,7 +95,7 @@ impl Admin {
     /// Copies the listings on the broker at `address` to the namespace's roster at `key`, for the users whose ACL allows no
     /// other key. Every member gets them, because a client admits a server only if it has its own listing.
     pub(super) async fn mirror_listings(&self, key: &str, address: &Endpoint) -> Result<(), Error> {
-        let is_wanted = key != ROSTER && self.client.admin_shared().options.bootstraps();
+        let is_wanted = key != ROSTER && self.client.options().bootstraps();
         let brokers = self.ready_in(&self.client.fleet());
         let Some(broker) = brokers.iter().find(|it| is_wanted && it.info.address == *address) else { return Ok(()) };
         let mut membership = Membership::new(self.rules().map_err(|why| broker.refused(&why))?);
@@ -114,7 +114,7 @@ impl Admin {
 
     /// Fails if the key file cannot be read.
     fn rules(&self) -> Result<Rules, String> {
-        let options = &self.client.admin_shared().options;
+        let options = self.client.options();
         let keys = options.settings().announce_keys.as_ref().map(|source| match source {
             KeySource::Keys(keys) => Ok(keys.clone()),
             KeySource::File(path) => Keys::from_file(path).map_err(|error| error.to_string()),

@@ -129,7 +129,7 @@ impl Monitor {
         let mut snapshot = Snapshot { taken_ms: began.wall.0.try_into().unwrap_or(0), took, ..Snapshot::default() };
         let rates = self.known.update(&readings);
         let roster = readings.iter().flat_map(|reading| reading.roster.entries()).cloned().collect();
-        let is_discovered = self.admin.client.admin_shared().options.finds_brokers();
+        let is_discovered = self.admin.client.options().finds_brokers();
         let members = Members { roster, fleet: &self.admin.client.fleet(), is_discovered, now_ms: snapshot.taken_ms };
         snapshot.brokers = self.known.brokers(&members);
         snapshot.unlisted = members.unlisted(&snapshot.brokers);

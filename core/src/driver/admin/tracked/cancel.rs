@@ -105,7 +105,7 @@ impl Admin {
         }
         let mark = group.map_or_else(|| id.to_string(), |group| format!("{id}:{group}"));
         let runs = open.runs.iter().filter(|run| **run > Run::FIRST).map(|run| format!("{mark}@{run}"));
-        let scoped = (!self.is_mutant(Mutant::CancellationCoversName)).then(|| format!("{mark}@"));
+        let scoped = (!self.client.is_mutant(Mutant::CancellationCoversName)).then(|| format!("{mark}@"));
         let lifetime = word(MARK_MS.saturating_add(open.longest_wait_ms));
         let args = runs.chain(scoped).chain([mark.clone()]).flat_map(|member| [member.into(), lifetime.clone()]);
         let (call, removes) =

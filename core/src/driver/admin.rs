@@ -75,7 +75,7 @@ pub use snapshot::{
     ShardSnapshot, Snapshot, TenantSnapshot, TopicKind, TopicSnapshot,
 };
 pub use tail::{Seen, Tail};
-pub use tracked::{Cancellation, JobStatus, TrackedState};
+pub use tracked::{Cancellation, JobStatus};
 
 /// Entries read at a time.
 const PAGE: usize = 100;

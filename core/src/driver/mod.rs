@@ -48,7 +48,7 @@ pub use admin::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
     ShardSnapshot, Snapshot, TenantSnapshot, TopicKind, TopicSnapshot,
 };
-pub use admin::{Cancellation, JobStatus, TrackedState};
+pub use admin::{Cancellation, JobStatus};
 pub use admin::{Doctor, Finding, RosterEntry, RosterState};
 #[doc(hidden)]
 pub use admin::{Fit, on_stop};
@@ -84,3 +84,4 @@ pub use testing::conformance;
 pub use worker::{Worker, WorkerTask};
 
 pub use crate::position::{Moment, Position};
+pub use crate::topic::record::TrackedState;

@@ -47,6 +47,14 @@ impl Run {
     /// The first run of a job without a name, and the run of a record that states none.
     pub(crate) const FIRST: Self = Self(0);
 
+    /// The id and the run of an entry that a consumer has read. Another program's entry may have no id.
+    pub(crate) fn of_job(batch: &crate::reply::Entries, at: usize, is_retry: bool) -> Option<(MessageId, Self)> {
+        let field = |name: &str| batch.field(at, name.as_bytes());
+        let id = MessageId::parse(core::str::from_utf8(field("id")?).ok()?)?;
+        let is_first = !is_retry && (!is_reusable(id) || batch.is_foreign(at));
+        Some((id, if is_first { Self::FIRST } else { Self::of(field, batch.id(at)) }))
+    }
+
     /// The run of an entry. `field` looks up the fields that Flota has written.
     pub(crate) fn of<'a>(field: impl Fn(&str) -> Option<&'a [u8]>, entry: crate::reply::StreamId) -> Self {
         let text = |name| core::str::from_utf8(field(name)?).ok();
@@ -59,6 +67,11 @@ impl Run {
             let first = field("origin").and_then(crate::reply::StreamId::parse).unwrap_or(entry);
             stated(SENT).unwrap_or(Self(first.ms.min(1 << 43) * 1_000 + first.seq % 1_000))
         })
+    }
+
+    /// The sort key of a run. Runs from a clock that has since been set back precede the others.
+    pub(crate) fn order(self, now_ms: u64) -> (bool, Self) {
+        (self > Self::FIRST && self <= Self(now_ms.saturating_mul(1_000)).ceiling(), self)
     }
 
     /// Parses digits that Lua represents exactly.

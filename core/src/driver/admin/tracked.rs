@@ -7,10 +7,8 @@ mod tracking;
 mod wait;
 
 use alloc::collections::BTreeSet;
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 
 use bytes::Bytes;
 
@@ -27,80 +25,8 @@ use crate::driver::message::{Completion, Message};
 use crate::key::{self, Key};
 use crate::name::{MessageId, is_name};
 use crate::reply::Reply;
+use crate::topic::record::{Record, TrackedState};
 use crate::topic::run::Run;
-
-/// The state of a job's latest run in one group.
-///
-/// | from | event | to |
-/// | --- | --- | --- |
-/// | a new run | a send with a delay or a debounce | `Scheduled` |
-/// | a new run | any other send, or a replay | `Waiting` |
-/// | `Scheduled` | it is due | `Waiting` |
-/// | `Scheduled` | a debounced send with its key | `Replaced` |
-/// | `Scheduled` | it is deleted | `Cancelled` |
-/// | `Waiting`, `Retrying`, `Stalled` | a handler starts | `Running` |
-/// | `Waiting`, `Retrying`, `Stalled` | a limit postpones it | `Waiting` |
-/// | `Waiting`, `Retrying`, `Stalled` | a consumer finds it expired | `Expired` |
-/// | `Running` | the handler succeeds | `Done` |
-/// | `Running` | the handler rejects it, or fails its last attempt | `Dead` |
-/// | `Running` | the handler fails, snoozes or releases it | `Retrying` |
-/// | `Running` | the consumer is silent for 5 s | `Stalled` |
-/// | `Stalled` | it is claimed after its last attempt | `Dead` |
-/// | any state that is not final | a cancellation, once no handler runs | `Cancelled` |
-///
-/// # Runs
-///
-/// Each send of a [unique name](crate::topic::Message::unique) begins a *run*, and so does each replay. Flota's resends,
-/// retries and drains do not, and neither does a send that the group [deduplicates](Group::dedupe). If a run is stored twice,
-/// a success counts. An [id of your own](crate::topic::Message::id) is like a name, unless it is a UUID of version 7.
-///
-/// The runs of one process are in the order of its sends. Between processes, the fastest clock of the brokers decides, to
-/// within a round trip. If the latest run leaves no record, for example because retention has deleted its message, the
-/// record of an earlier run shows until it expires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum TrackedState {
-    /// There is no trace of the job: its record has expired, its group does not track, or it was never sent. A waiting job
-    /// without a unique name is unknown unless a consumer of its group has tracked jobs within the last 30 days.
-    Unknown,
-    /// A handler is running.
-    Running,
-    /// The job's consumer has been silent for 5 s. Another will claim the job.
-    Stalled,
-    /// The job has failed, or was snoozed or released, and will be delivered again.
-    Retrying,
-    /// The handler has succeeded.
-    Done,
-    /// The job is a dead letter.
-    Dead,
-    /// The job was cancelled, deleted while it was scheduled, or skipped by a reset. A tracking consumer does not start it.
-    /// If another consumer runs it, the job becomes unknown.
-    Cancelled,
-    /// The job waits for its due time.
-    Scheduled,
-    /// The job waits for a handler or a limit. In a group that does not track, it may also be running.
-    Waiting,
-    /// The job was skipped because its message had expired.
-    Expired,
-    /// A later debounced send has replaced the job. Each broker remembers a topic's last 5,000 replaced and deleted jobs, for
-    /// up to a day.
-    Replaced,
-}
-
-impl TrackedState {
-    /// Whether the run has ended: it is done, dead, cancelled, expired or replaced.
-    #[must_use]
-    pub fn is_final(self) -> bool {
-        matches!(self, Self::Done | Self::Dead | Self::Cancelled | Self::Expired | Self::Replaced)
-    }
-}
-
-/// The state's name in lower case.
-impl fmt::Display for TrackedState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&format!("{self:?}").to_lowercase())
-    }
-}
 
 /// What one group has recorded about a job. Returned by [`Group::status`] and [`Admin::job`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,6 +51,14 @@ pub struct JobStatus {
 impl JobStatus {
     fn new(group: &str, state: TrackedState) -> Self {
         Self { group: group.into(), state, attempt: None, progress: None, result: None, error: None, is_partial: false }
+    }
+
+    fn of(group: &str, record: &Record) -> Self {
+        let (result, error) = match record.state {
+            TrackedState::Done => (record.text.clone(), None),
+            _ => (None, record.text.as_ref().map(|text| String::from_utf8_lossy(text).into())),
+        };
+        Self { attempt: record.attempt, progress: record.progress, result, error, ..Self::new(group, record.state) }
     }
 }
 

@@ -3,24 +3,22 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use bytes::Bytes;
 
 use super::Source;
 use super::admission::{AllowanceId, Grants};
-use super::final_records::FinalRecords;
 use super::io::{GateTag, Io, Tag};
-use super::tracking::{self, BATCH, MAX_TEXT, REFRESH, Record};
+use super::tracking::{self, BATCH, FinalRecords, REFRESH, Update};
 use super::waiting::Waiting;
 use crate::diagnostic::Diagnostic;
 use crate::driver::message::{Decision, Note, Queue};
 use crate::id::{BrokerId, DeliveryId};
-use crate::name::MessageId;
-use crate::op::{Sub, Verdict};
+use crate::op::Verdict;
 use crate::sync::Arc;
 use crate::time::Mono;
-use crate::topic::run::Run;
+use crate::topic::record::TrackedState::{Retrying, Running};
+use crate::topic::run::REPLAYED;
 
 pub(super) const UNSTARTED: Verdict = Verdict::Release { started: false };
 
@@ -32,20 +30,14 @@ pub(super) enum Interruption {
 }
 
 struct Job {
-    /// `None` unless the job is tracked.
-    id: Option<(MessageId, Run)>,
+    /// The record of the running job. `None` unless it is tracked, and once its handler has settled it.
+    record: Option<Update>,
     broker: BrokerId,
     grants: Grants,
     /// `None` unless it has one of its tenant's permits.
     tenant: Option<Vec<u8>>,
-    attempt: u32,
-    is_replay: bool,
-    started: Mono,
-    progress: Option<u8>,
     result: Bytes,
     interruption: Option<Interruption>,
-    /// The handler has settled the message and is still running.
-    is_settled: bool,
 }
 
 pub(super) struct Admitted {
@@ -55,38 +47,6 @@ pub(super) struct Admitted {
     /// The tenants whose permits were freed since the last pass.
     freed: Vec<(BrokerId, Vec<u8>)>,
     refresh_at: Option<Mono>,
-}
-
-impl Job {
-    fn record(&self, source: &Arc<Source>, state: &'static str, text: Bytes) -> Option<Record> {
-        let ((id, run), source) = (self.id.filter(|_| !self.is_settled)?, Arc::clone(source));
-        Some(Record {
-            source,
-            broker: self.broker,
-            id,
-            run,
-            state,
-            attempt: self.attempt,
-            progress: self.progress,
-            text,
-            wait: Duration::ZERO,
-            started: Some(self.started),
-        })
-    }
-
-    /// The state and the text that a decision leaves in the record.
-    fn outcome(&self, decision: &Decision, spec: &Sub) -> (&'static str, Bytes) {
-        let text = |reason: &str| Bytes::copy_from_slice(&reason.as_bytes()[..reason.len().min(MAX_TEXT)]);
-        match decision {
-            Decision::Verdict(Verdict::Done | Verdict::Answer(_)) => ("done", self.result.clone()),
-            Decision::Verdict(Verdict::Reject { reason }) => ("dead", text(reason)),
-            Decision::Verdict(Verdict::Retry { reason, .. }) if spec.is_last_attempt(self.attempt) => {
-                ("dead", text(reason))
-            }
-            Decision::Verdict(Verdict::Retry { reason, .. }) | Decision::Pause(reason) => ("retrying", text(reason)),
-            _ => ("retrying", Bytes::new()),
-        }
-    }
 }
 
 impl Admitted {
@@ -116,25 +76,15 @@ impl Admitted {
     pub(super) fn admit(&mut self, messages: Vec<Waiting>, now: Mono) {
         let mut deliveries = Vec::with_capacity(messages.len());
         for Waiting { delivery, grants, .. } in messages {
-            let id = self.source.tracked(&delivery);
-            let tenancy = self.source.tenancy.as_ref().filter(|_| grants.has_tenant_permit());
-            if id.is_some() {
+            let mut record = Update::of(&self.source, &delivery, Running);
+            if let Some(record) = &mut record {
+                record.started = Some(now);
+                record.is_replay = delivery.retry && delivery.field(REPLAYED.as_bytes()).is_some();
                 self.refresh_at.get_or_insert(now + REFRESH);
             }
-            let (broker, attempt, result) = (delivery.broker, delivery.attempt, Bytes::new());
-            let job = Job {
-                id,
-                broker,
-                grants,
-                tenant: tenancy.map(|tenancy| tenancy.tenant_of(&delivery)),
-                attempt,
-                is_replay: delivery.retry && delivery.field(b"dead-replay").is_some(),
-                started: now,
-                progress: None,
-                result,
-                interruption: None,
-                is_settled: false,
-            };
+            let tenancy = self.source.tenancy.as_ref().filter(|_| grants.has_tenant_permit());
+            let tenant = tenancy.map(|tenancy| tenancy.tenant_of(&delivery));
+            let job = Job { record, broker: delivery.broker, grants, tenant, result: Bytes::new(), interruption: None };
             self.jobs.insert(delivery.delivery, job);
             deliveries.push(delivery);
         }
@@ -142,10 +92,10 @@ impl Admitted {
     }
 
     pub(super) fn note(&mut self, delivery: DeliveryId, note: Note) {
-        let Some(job) = self.jobs.get_mut(&delivery) else { return };
+        let Some(Job { record: Some(record), result, .. }) = self.jobs.get_mut(&delivery) else { return };
         match note {
-            Note::Progress(percent) => job.progress = Some(percent),
-            Note::Result(result) => job.result = result,
+            Note::Progress(percent) => record.progress = Some(percent),
+            Note::Result(new) => *result = new,
         }
     }
 
@@ -159,23 +109,14 @@ impl Admitted {
     ) -> Decision {
         let Some(job) = self.jobs.get_mut(&delivery) else { return decision };
         let interruption = job.interruption.filter(|_| !matches!(decision, Decision::Verdict(Verdict::Done)));
-        let (decision, (state, text)) = match interruption {
-            Some(Interruption::Cancelled) => (Decision::Skip, ("cancelled", Bytes::new())),
-            Some(Interruption::PermitLost) => (Decision::Verdict(UNSTARTED), ("retrying", Bytes::new())),
-            None => {
-                let outcome = job.id.map(|_| job.outcome(&decision, &self.source.spec));
-                (decision, outcome.unwrap_or_default())
-            }
+        let decision = match interruption {
+            Some(Interruption::Cancelled) => Decision::Skip,
+            Some(Interruption::PermitLost) => Decision::Verdict(UNSTARTED),
+            None => decision,
         };
-        if let Some(record) = job.record(&self.source, state, text) {
-            let wait = if state == "retrying" {
-                wait_of(&decision).unwrap_or(self.source.spec.retry_cap)
-            } else {
-                Duration::ZERO
-            };
-            records.push(Record { wait, ..record });
+        if let Some(record) = job.record.take() {
+            records.push(record.after(&decision, &job.result));
         }
-        job.is_settled = true;
         if has_returned {
             self.freed.extend(self.jobs.remove(&delivery).and_then(|job| Some((job.broker, job.tenant?))));
             self.source.signals.forget(delivery);
@@ -219,8 +160,8 @@ impl Admitted {
     }
 
     pub(super) fn on_cancelled(&mut self, delivery: DeliveryId, records: &mut FinalRecords, io: &mut Io<'_>) {
-        let id = self.jobs.get(&delivery).filter(|job| !job.is_settled).and_then(|job| job.id);
-        if let Some((id, _)) = id.filter(|_| self.interrupt(delivery, Interruption::Cancelled, records, io)) {
+        let id = self.jobs.get(&delivery).and_then(|job| Some(job.record.as_ref()?.id));
+        if let Some(id) = id.filter(|_| self.interrupt(delivery, Interruption::Cancelled, records, io)) {
             io.report(self.source.cancelled(id, "its handler is stopped"));
         }
     }
@@ -235,10 +176,9 @@ impl Admitted {
             io.send(broker, call, Tag::Gate(self.source.sub, GateTag::Blocking(retries)));
             self.refresh_at = Some(io.now.mono + REFRESH);
         }
-        let mut by_broker: BTreeMap<BrokerId, Vec<(DeliveryId, Record)>> = BTreeMap::new();
+        let mut by_broker: BTreeMap<BrokerId, Vec<(DeliveryId, Update)>> = BTreeMap::new();
         for (delivery, job) in &self.jobs {
-            let state = if job.is_replay { "replaying" } else { "running" };
-            if let Some(record) = job.record(&self.source, state, Bytes::new()) {
+            if let Some(record) = job.record.clone() {
                 by_broker.entry(job.broker).or_default().push((*delivery, record));
                 self.refresh_at = Some(io.now.mono + REFRESH);
             }
@@ -256,17 +196,8 @@ impl Admitted {
 
     /// Records the unsettled jobs as released, because their grace period has ended.
     pub(super) fn abandon(&self, records: &mut FinalRecords) {
-        for job in self.jobs.values() {
-            job.record(&self.source, "retrying", Bytes::new()).into_iter().for_each(|record| records.push(record));
+        for record in self.jobs.values().filter_map(|job| job.record.clone()) {
+            records.push(Update { state: Retrying, ..record });
         }
-    }
-}
-
-/// How long a message waits after a decision, or `None` for the group's backoff.
-fn wait_of(decision: &Decision) -> Option<Duration> {
-    match decision {
-        Decision::Snooze(after) => Some(*after),
-        Decision::Verdict(Verdict::Retry { after, .. }) => *after,
-        _ => Some(Duration::ZERO),
     }
 }

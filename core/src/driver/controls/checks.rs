@@ -6,10 +6,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Source;
-use super::final_records::FinalRecords;
 use super::io::{GateTag, Io, Tag};
 use super::script::Response;
-use super::tracking::{self, Record};
+use super::tracking::{self, FinalRecords, Update};
 use super::waiting::{Waiting, set_counted};
 use crate::diagnostic::Diagnostic;
 use crate::driver::message::Fault;
@@ -17,6 +16,7 @@ use crate::driver::settings::Limit;
 use crate::id::{BrokerId, DeliveryId};
 use crate::sync::Arc;
 use crate::time::Mono;
+use crate::topic::record::TrackedState::Running;
 
 /// The range of the time for which a token stays usable.
 const TOKEN_LIFE: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
@@ -81,9 +81,8 @@ impl Checks {
             let (source, number) = (&self.source, self.started);
             let uncounted = messages.iter_mut().filter(|message| needs_round_trip || !message.is_counted());
             let counts = set_counted(uncounted, true, source, || Tag::Gate(source.sub, GateTag::Counts(number)), io);
-            let record = |Waiting { delivery, .. }: &Waiting| {
-                Some((delivery.delivery, Record::of(source, delivery, "starting")?))
-            };
+            let record =
+                |Waiting { delivery, .. }: &Waiting| Some((delivery.delivery, Update::of(source, delivery, Running)?));
             let (tracked, records): (Vec<_>, Vec<_>) = messages.iter().filter_map(record).unzip();
             let has_second = tracking::ask_for_marks(&records, || Tag::Gate(source.sub, GateTag::Marks(number)), io);
             let is_sent = tracking::write(&records, Tag::Gate(source.sub, GateTag::Start(number)), io).is_some();
@@ -106,7 +105,7 @@ impl Checks {
         let Some(check) = self.open.get_mut(&number) else { return };
         // The unavailable broker may be the only one of the two that has kept a mark.
         check.has_failed |= matches!(response.result, Err(Fault::Unavailable));
-        let positions = tracking::cancelled(response, &self.source, io).unwrap_or_default();
+        let positions = tracking::cancelled(response, &self.source, io);
         let cancelled: Vec<_> = positions.iter().filter_map(|at| check.tracked.get(*at)).collect();
         for Waiting { delivery, .. } in check.messages.extract_if(.., |of| cancelled.contains(&&of.delivery.delivery)) {
             records.skip(&self.source, &delivery, io);

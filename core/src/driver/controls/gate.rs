@@ -12,14 +12,12 @@ use super::Source;
 use super::admission::{Admission, AllowanceId, Fate, Grants, Needs, Offer, Plan, RETRY};
 use super::admitted::{Admitted, UNSTARTED};
 use super::checks::{Checked, Checks};
-use super::final_records::FinalRecords;
 use super::io::{GateTag, Io, Tag};
 use super::missing_tenant::{self, MissingTenant};
 use super::pair::RecordBrokers;
 use super::presence::Presence;
-use super::screen::Screen;
 use super::script::Response;
-use super::tracking::{self, Record};
+use super::tracking::{self, FinalRecords, Screen, Update};
 use super::waiting::{Queued, Waiting, set_counted};
 use crate::diagnostic::Diagnostic;
 use crate::driver::message::Queue;
@@ -30,6 +28,7 @@ use crate::op::{Mode, Order, Prefetch};
 use crate::output::Delivery;
 use crate::sync::Arc;
 use crate::time::Mono;
+use crate::topic::record::TrackedState::Expired;
 
 /// How long a pool keeps slots free for the next read of a member that has a backlog.
 const NEXT_READ: Duration = Duration::from_millis(20);
@@ -168,7 +167,7 @@ impl Gate {
             }
             GateTag::Screen(asked) => {
                 self.screen.iter_mut().for_each(|screen| screen.on_reply(response.broker, io.now.mono));
-                for job in tracking::cancelled(response, &self.source, io).into_iter().flatten() {
+                for job in tracking::cancelled(response, &self.source, io) {
                     let at = self.waiting.iter().position(|of| Some(&of.delivery.delivery) == asked.get(job));
                     if let Some(message) = at.and_then(|at| self.waiting.remove(at)) {
                         records.skip(&self.source, &message.delivery, io);
@@ -177,13 +176,13 @@ impl Gate {
             }
             // The start check then skips them, which frees their keys.
             GateTag::Blocking(retries) => {
-                let positions = tracking::cancelled(response, &self.source, io).unwrap_or_default();
+                let positions = tracking::cancelled(response, &self.source, io);
                 for retry in positions.into_iter().filter_map(|at| retries.get(at)) {
                     io.engine.retry_now(self.source.sub, *retry);
                 }
             }
             GateTag::Refresh(jobs) => {
-                let positions = tracking::cancelled(response, &self.source, io).unwrap_or_default();
+                let positions = tracking::cancelled(response, &self.source, io);
                 for job in positions.into_iter().filter_map(|at| jobs.get(at)) {
                     self.admitted.on_cancelled(*job, records, io);
                 }
@@ -333,7 +332,7 @@ impl Gate {
         }
         self.exhausted.drain(..).for_each(|delivery| records.dead_letter(&self.source, &delivery, io));
         if !self.expired.is_empty() {
-            let expired = self.expired.iter().filter_map(|of| Record::of(&self.source, &of.delivery, "expired"));
+            let expired = self.expired.iter().filter_map(|of| Update::of(&self.source, &of.delivery, Expired));
             expired.for_each(|record| records.push(record));
             io.engine.skip_expired(io.now, self.source.sub, self.expired.drain(..).map(|of| of.delivery.delivery));
         }

@@ -8,11 +8,11 @@ use smallvec::SmallVec;
 
 use super::Source;
 use super::admission::{Admission, Context, Fate, Output};
-use super::final_records::FinalRecords;
 use super::gate::Gate;
 use super::io::{Io, Reports, Tag};
 use super::pair::RecordBrokers;
 use super::script::Calls;
+use super::tracking::FinalRecords;
 use crate::diagnostic::Diagnostic;
 use crate::driver::inbox::Completions;
 use crate::driver::message::{Completion, ControlRequest, Decision, Note, Pair, Queue};

@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::admission::CallTag;
 use super::pair::RecordBrokers;
 use super::script::Calls;
-use super::tracking::Record;
+use super::tracking::Update;
 use crate::command::Command;
 use crate::diagnostic::Diagnostic;
 use crate::driver::inbox::Ticket;
@@ -29,7 +29,7 @@ pub(super) enum Tag {
     /// The views that this store lists.
     Views(u64),
     /// The final records of jobs, which outlive their subscription. Empty for a copy, which is not sent again.
-    Records(Vec<Record>),
+    Records(Vec<Update>),
 }
 
 pub(super) enum GateTag {

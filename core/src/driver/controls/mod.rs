@@ -6,14 +6,12 @@
 mod admission;
 mod admitted;
 mod checks;
-mod final_records;
 mod gate;
 mod gates;
 mod io;
 mod missing_tenant;
 mod pair;
 mod presence;
-mod screen;
 mod script;
 mod slots;
 mod tracking;
@@ -27,7 +25,7 @@ pub(in crate::driver) use pair::DISCOVERY;
 pub(in crate::driver) use presence::Registration;
 pub(in crate::driver) use script::numbers;
 pub(in crate::driver) use script::word;
-pub(in crate::driver) use tracking::{MAX_TEXT, cancelled_positions, find_cancelled};
+pub(in crate::driver) use tracking::{cancelled_positions, find_cancelled};
 
 use super::settings::{Settings, Signals};
 use crate::diagnostic::Diagnostic;
@@ -37,7 +35,7 @@ use crate::name::MessageId;
 use crate::op::Sub;
 use crate::output::Delivery;
 use crate::sync::Arc;
-use crate::topic::run::{Run, is_reusable};
+use crate::topic::run::Run;
 
 /// The fixed facts of a subscription that has a gate.
 struct Source {
@@ -58,14 +56,9 @@ impl Source {
         &self.spec.group
     }
 
-    /// The id and the run of a message's record. Another program's entry may have no id.
+    /// The id and the run of a message's record, if it is tracked.
     fn tracked(&self, delivery: &Delivery) -> Option<(MessageId, Run)> {
-        let id = self.settings.track.and_then(|_| MessageId::parse(delivery.id()))?;
-        let is_first = !delivery.retry && (!is_reusable(id) || delivery.batch.is_foreign(delivery.index as usize));
-        Some((
-            id,
-            if is_first { Run::FIRST } else { Run::of(|name| delivery.field(name.as_bytes()), delivery.entry()) },
-        ))
+        self.settings.track.and_then(|_| Run::of_job(&delivery.batch, delivery.index as usize, delivery.retry))
     }
 
     fn cancelled(&self, id: MessageId, effect: &str) -> Diagnostic {

@@ -2,6 +2,9 @@
 //!
 //! A record goes to the broker of its message, or to any other while that is unavailable. Lookups read every broker.
 
+mod final_records;
+mod screen;
+
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -11,21 +14,26 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
+pub(super) use self::final_records::FinalRecords;
+pub(super) use self::screen::Screen;
 use super::Source;
 use super::io::{Io, Tag};
 use super::script::{Response, numbers, word};
 use crate::command::Command;
 use crate::diagnostic::Diagnostic;
-use crate::driver::message::Fault;
+use crate::driver::message::{Decision, Fault};
 use crate::id::{BrokerId, DeliveryId};
 use crate::key;
 use crate::mutant::Mutant;
 use crate::name::MessageId;
+use crate::op::Verdict;
 use crate::output::Delivery;
 use crate::reply::Reply;
 use crate::script::Lua;
 use crate::sync::Arc;
 use crate::time::Mono;
+use crate::topic::record::MAX_TEXT;
+use crate::topic::record::TrackedState::{self, Cancelled, Dead, Done, Expired, Retrying, Running, Waiting};
 use crate::topic::run::Run;
 
 /// How often a running job's record is written again, which also finds its cancel mark.
@@ -34,19 +42,17 @@ pub(super) const REFRESH: Duration = Duration::from_secs(1);
 const RUNNING_LIFE: Duration = Duration::from_secs(10);
 /// The key of a record outlives it by at least this long, so a job that succeeds sooner need not extend it.
 const QUICK: Duration = Duration::from_millis(500);
-/// The most bytes of a result or an error in a record.
-pub(in crate::driver) const MAX_TEXT: usize = 64 << 10;
 /// The most records in one script.
 pub(super) const BATCH: usize = 256;
 
-/// One write of a job's record.
+/// One write of a job's [record](crate::topic::record).
 #[derive(Clone)]
-pub(super) struct Record {
+pub(super) struct Update {
     pub(super) source: Arc<Source>,
     pub(super) broker: BrokerId,
     pub(super) id: MessageId,
     pub(super) run: Run,
-    pub(super) state: &'static str,
+    pub(super) state: TrackedState,
     pub(super) attempt: u32,
     pub(super) progress: Option<u8>,
     /// The result or the error.
@@ -55,47 +61,76 @@ pub(super) struct Record {
     pub(super) wait: Duration,
     /// When the job was passed to the application.
     pub(super) started: Option<Mono>,
+    /// Whether a replay began the run of a job that has started.
+    pub(super) is_replay: bool,
 }
 
-impl Record {
+impl Update {
     /// The record of a message that no handler has, if it is tracked.
-    pub(super) fn of(source: &Arc<Source>, delivery: &Delivery, state: &'static str) -> Option<Self> {
-        let ((id, run), source) = (source.tracked(delivery)?, Arc::clone(source));
-        let attempt = delivery.attempt.saturating_sub(matches!(state, "waiting" | "expired").into());
-        let (broker, text) = (delivery.broker, Bytes::new());
+    pub(super) fn of(source: &Arc<Source>, delivery: &Delivery, state: TrackedState) -> Option<Self> {
+        let (id, run) = source.tracked(delivery)?;
         Some(Self {
-            source,
-            broker,
+            source: Arc::clone(source),
+            broker: delivery.broker,
             id,
             run,
             state,
-            attempt,
+            attempt: delivery.attempt.saturating_sub(matches!(state, Waiting | Expired).into()),
             progress: None,
-            text,
+            text: Bytes::new(),
             wait: Duration::ZERO,
             started: None,
+            is_replay: false,
         })
+    }
+
+    /// The record that a decision on a running job leaves.
+    pub(super) fn after(self, decision: &Decision, result: &Bytes) -> Self {
+        let text = |reason: &str| Bytes::copy_from_slice(&reason.as_bytes()[..reason.len().min(MAX_TEXT)]);
+        let spec = &self.source.spec;
+        match decision {
+            Decision::Verdict(Verdict::Done | Verdict::Answer(_)) => Self { state: Done, text: result.clone(), ..self },
+            Decision::Verdict(Verdict::Retry { reason, after }) if !spec.is_last_attempt(self.attempt) => {
+                Self { state: Retrying, text: text(reason), wait: after.unwrap_or(spec.retry_cap), ..self }
+            }
+            Decision::Verdict(Verdict::Retry { reason, .. } | Verdict::Reject { reason }) => {
+                Self { state: Dead, text: text(reason), ..self }
+            }
+            Decision::Verdict(Verdict::Release { .. }) => Self { state: Retrying, ..self },
+            Decision::Pause(reason) => Self { state: Retrying, text: text(reason), ..self },
+            Decision::Snooze(after) => Self { state: Retrying, wait: *after, ..self },
+            Decision::Skip => Self { state: Cancelled, ..self },
+        }
+    }
+
+    /// The state as `track.lua` takes it, which has its own words for three kinds of write.
+    fn verb(&self, now: Mono) -> &'static str {
+        match (self.state, self.started) {
+            (Running, None) => "starting",
+            (Running, _) if self.is_replay => "replaying",
+            (Done, Some(at)) if self.run == Run::FIRST && now < at + QUICK => "quick",
+            (state, _) => state.name(),
+        }
     }
 }
 
 /// Writes records of one subscription and one broker. Returns the broker that gets them, if any is ready.
-pub(super) fn write(records: &[Record], tag: Tag, io: &mut Io<'_>) -> Option<BrokerId> {
+pub(super) fn write(records: &[Update], tag: Tag, io: &mut Io<'_>) -> Option<BrokerId> {
     let broker = io.brokers.or_other(io.engine, records.first()?.broker)?;
     io.send(broker, write_call(records, io)?, tag);
     Some(broker)
 }
 
 /// The call that stores records of one subscription, which are all running or all final. `None` if there are none.
-pub(super) fn write_call(records: &[Record], io: &Io<'_>) -> Option<Command> {
-    let Record { source, state, .. } = records.first()?;
+pub(super) fn write_call(records: &[Update], io: &Io<'_>) -> Option<Command> {
+    let Update { source, state, .. } = records.first()?;
     let mut keys = alloc::vec![key::cancel_marks(source.topic())];
     keys.extend(records.iter().map(|record| key::job(source.topic(), record.id)));
-    let least = if matches!(*state, "starting" | "running" | "replaying") { RUNNING_LIFE } else { Duration::ZERO };
+    let least = if *state == Running { RUNNING_LIFE } else { Duration::ZERO };
     let lifetime = source.settings.track.unwrap_or_default().max(least);
     let (has_runs, mut last) = (!io.engine.is_mutant(Mutant::OldRecordKept), (None, Bytes::new()));
-    let jobs = records.iter().flat_map(|&Record { run, wait, state, attempt, progress, started, ref text, .. }| {
-        let is_quick = run == Run::FIRST && state == "done" && started.is_some_and(|at| io.now.mono < at + QUICK);
-        let state = if is_quick { "quick" } else { state };
+    let jobs = records.iter().flat_map(|record @ &Update { run, wait, attempt, progress, ref text, .. }| {
+        let state = record.verb(io.now.mono);
         let facts = Some((run, wait, state, attempt, progress));
         if last.0 != facts {
             let (run, ms) =
@@ -112,7 +147,7 @@ pub(super) fn write_call(records: &[Record], io: &Io<'_>) -> Option<Command> {
 
 /// Asks a second broker for the cancel marks of `records`, because a failover can lose those of their own. Returns whether
 /// there is one.
-pub(super) fn ask_for_marks(records: &[Record], tag: impl FnOnce() -> Tag, io: &mut Io<'_>) -> bool {
+pub(super) fn ask_for_marks(records: &[Update], tag: impl FnOnce() -> Tag, io: &mut Io<'_>) -> bool {
     let Some((first, broker)) = records.first().and_then(|of| Some((of, io.brokers.next_to(of.broker)?))) else {
         return false;
     };
@@ -154,14 +189,15 @@ pub(in crate::driver) fn cancelled_positions(reply: &Reply) -> Vec<usize> {
 }
 
 /// The positions of the cancelled jobs in a call. Warns if the broker did not store the records.
-pub(super) fn cancelled(response: &Response, source: &Source, io: &mut Io<'_>) -> Option<Vec<usize>> {
+pub(super) fn cancelled(response: &Response, source: &Source, io: &mut Io<'_>) -> Vec<usize> {
     let reply = response.result.as_ref().map(numbers);
     let is_full = reply.as_ref().is_ok_and(|reply| reply.first() == Some(&1));
     if is_full || matches!(reply, Err(Fault::Refused(_))) {
         let broker = io.engine.fleet().find(|of| of.id == response.broker).map(|of| of.address.clone());
         io.warn(not_recorded(source, response).with_broker(broker));
     }
-    response.result.as_ref().ok().filter(|_| !io.engine.is_mutant(Mutant::CancellationIgnored)).map(cancelled_positions)
+    let reply = response.result.as_ref().ok().filter(|_| !io.engine.is_mutant(Mutant::CancellationIgnored));
+    reply.map(cancelled_positions).unwrap_or_default()
 }
 
 pub(super) fn not_recorded(source: &Source, response: &Response) -> Diagnostic {

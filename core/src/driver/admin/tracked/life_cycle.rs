@@ -3,18 +3,13 @@
 //! Consumers record the runs that they have seen. Any other run is known by its unsettled message.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
 use alloc::vec::Vec;
-
-use bytes::Bytes;
 
 use super::JobStatus;
 use super::TrackedState::{self, *};
 use super::tracking::Tracking;
+use crate::topic::record::Record;
 use crate::topic::run::Run;
-
-/// A running job is stalled if its record is this old. Consumers write it every second.
-const STALLED_MS: u64 = 5_000;
 
 /// What the brokers hold of one job in one group.
 #[derive(Default)]
@@ -36,18 +31,6 @@ pub(super) struct Evidence {
     pub(super) read_ms: u64,
     /// How many brokers have answered.
     pub(super) brokers: usize,
-}
-
-/// One broker's record.
-pub(super) struct Record {
-    status: JobStatus,
-    run: Run,
-    written_ms: u64,
-    left_ms: u64,
-    /// How many brokers its consumer reached, or 0 if that is unknown.
-    brokers: usize,
-    /// The age of an ending, which no consumer has written.
-    ending_age_ms: Option<u64>,
 }
 
 /// A copy of the job's message that the group has not settled.
@@ -85,67 +68,6 @@ pub(super) struct Latest {
     pub(super) written_ms: Option<u64>,
     /// The run is cancelled only by its mark, which no consumer has obeyed yet.
     pub(super) is_presumed: bool,
-}
-
-impl Record {
-    /// Parses `STATE ATTEMPT PROGRESS WRITTEN EXPIRES`, a newline and the text. `None` if the record has expired.
-    ///
-    /// `run` is a value of the same form, with the run in place of the progress. It applies if it was written with `value`.
-    pub(super) fn parse(value: &Bytes, run: &[u8], now_ms: u64) -> Option<Self> {
-        let ([state, attempt, progress, written, expires], text_at) = split(value)?;
-        let run = split(run).filter(|(head, _)| head[3] == written);
-        let brokers = run.and_then(|(head, _)| head[1].parse().ok()).unwrap_or(0);
-        let run = run.and_then(|(head, _)| Run::parse(head[2]));
-        let written_ms = written.parse::<u64>().ok()?;
-        let state = match state {
-            "waiting" => Waiting,
-            "running" if now_ms.saturating_sub(written_ms) >= STALLED_MS => Stalled,
-            "running" => Running,
-            "retrying" => Retrying,
-            "done" => Done,
-            "dead" => Dead,
-            "cancelled" => Cancelled,
-            "expired" => Expired,
-            "replaced" => Replaced,
-            _ => return None,
-        };
-        let text = Some(value.slice(text_at..)).filter(|text| !text.is_empty());
-        let (result, error) = match state {
-            Done => (text, None),
-            _ => (None, text.map(|text| String::from_utf8_lossy(&text).into())),
-        };
-        let attempt = attempt.parse().ok().filter(|attempt| *attempt > 0);
-        let progress = attempt.and(progress.parse().ok());
-        let status = JobStatus { attempt, progress, result, error, ..JobStatus::new("", state) };
-        let left_ms = expires.parse::<u64>().ok()?.saturating_sub(now_ms);
-        (left_ms > 0).then_some(Self {
-            status,
-            run: run.unwrap_or(Run::FIRST),
-            written_ms,
-            left_ms,
-            brokers,
-            ending_age_ms: None,
-        })
-    }
-
-    /// Parses the value of an ending, which states its own run.
-    pub(super) fn parse_ending(value: &Bytes, now_ms: u64) -> Option<Self> {
-        Self::parse(value, value, now_ms)
-            .map(|it| Self { ending_age_ms: Some(now_ms.saturating_sub(it.written_ms)), ..it })
-    }
-
-    /// Of two records of one run, the one with the higher rank counts. A consumer that has lost a message can write late.
-    fn rank(&self) -> (bool, bool, u64) {
-        let state = self.status.state;
-        (state == Done, state.is_final() || state == Running, self.written_ms)
-    }
-}
-
-/// The words of a record's first line, and where its text begins.
-fn split(value: &[u8]) -> Option<([&str; 5], usize)> {
-    let end = value.iter().position(|byte| *byte == b'\n')?;
-    let words: Vec<&str> = core::str::from_utf8(&value[..end]).ok()?.split(' ').collect();
-    Some((*words.first_chunk()?, end + 1))
 }
 
 impl Evidence {
@@ -202,17 +124,16 @@ impl Evidence {
         let record = self.record();
         let is_newer = |message: &&Unsettled| {
             record.is_none_or(|(record, run)| {
-                let runs_again = message.run == run && record.status.state.is_final();
-                (self.order(message.run) > self.order(run) || runs_again) && !self.is_duplicate(message, record, run)
+                let runs_again = message.run == run && record.state.is_final();
+                (message.run.order(self.now_ms) > run.order(self.now_ms) || runs_again)
+                    && !self.is_duplicate(message, record, run)
             })
         };
-        let message = self.open_messages().filter(is_newer).max_by_key(|message| self.order(message.run));
+        let message = self.open_messages().filter(is_newer).max_by_key(|message| message.run.order(self.now_ms));
         let (mut status, run, written_ms) = match (message, record) {
             (Some(Unsettled { place: Place::Scheduled, run, .. }), _) => (JobStatus::new(group, Scheduled), *run, None),
             (Some(message), _) => (JobStatus::new(group, Waiting), message.run, None),
-            (None, Some((of, run))) => {
-                (JobStatus { group: group.into(), ..of.status.clone() }, run, Some(of.written_ms))
-            }
+            (None, Some((of, run))) => (JobStatus::of(group, of), run, Some(of.written_ms)),
             (None, None) => (JobStatus::new(group, Unknown), self.unseen_run(), None),
         };
         let was_open = !status.state.is_final();
@@ -225,7 +146,7 @@ impl Evidence {
     /// The runs that a cancellation covers, each with how long it may wait until it is due.
     pub(super) fn open_runs(&self) -> BTreeMap<Run, u64> {
         let recorded = match self.record() {
-            Some((record, _)) if record.status.state.is_final() => None,
+            Some((record, _)) if record.state.is_final() => None,
             Some((record, run)) => Some((run, record.left_ms)),
             None => (!self.is_reusable).then_some((Run::FIRST, 0)),
         };
@@ -239,31 +160,19 @@ impl Evidence {
 
     /// The messages that can still change the outcome. A duplicate can, if it is fetched after its window.
     fn open_messages(&self) -> impl Iterator<Item = &Unsettled> {
-        let ended = self.record().filter(|(record, _)| record.status.state.is_final());
+        let ended = self.record().filter(|(record, _)| record.state.is_final());
         self.messages.iter().filter(move |message| {
             ended.is_none_or(|(record, run)| {
                 // A record precedes its settlement.
-                message.run != run || (message.place != Place::Pending && record.status.state != Done)
+                message.run != run || (message.place != Place::Pending && record.state != Done)
             })
         })
     }
 
     /// The record that counts, and its run.
     fn record(&self) -> Option<(&Record, Run)> {
-        let best = |has_run| {
-            let kind = self.records.iter().filter(move |record| (record.run > Run::FIRST) == has_run);
-            kind.max_by_key(|record| (self.order(record.run), record.rank()))
-        };
-        let record = match (best(false), best(true)) {
-            // An older release's record states no run, so only its time compares with the others.
-            (Some(plain), Some(other))
-                if plain.written_ms > other.written_ms && (self.is_reusable || plain.status.state == Done) =>
-            {
-                plain
-            }
-            (plain, other) => other.or(plain)?,
-        };
-        if record.run > Run::FIRST || record.status.state.is_final() {
+        let record = Record::best(&self.records, self.is_reusable, self.now_ms)?;
+        if record.run > Run::FIRST || record.state.is_final() {
             return Some((record, record.run));
         }
         let fetched = self.messages.iter().filter(|message| message.place == Place::Pending);
@@ -272,7 +181,7 @@ impl Evidence {
 
     /// Whether the group will skip `message` because of the run of `record`.
     fn is_duplicate(&self, message: &Unsettled, record: &Record, run: Run) -> bool {
-        let state = record.status.state;
+        let state = record.state;
         match self.dedupe {
             _ if message.is_replay => false,
             Dedupe::None => false,
@@ -289,11 +198,6 @@ impl Evidence {
     /// The run of a job of which there is no trace. That of a name exists nowhere, so only an older release's mark covers it.
     fn unseen_run(&self) -> Run {
         Run(self.is_reusable.into())
-    }
-
-    /// Runs from a clock that has since been set back precede the others.
-    pub(super) fn order(&self, run: Run) -> (bool, Run) {
-        (run > Run::FIRST && run <= Run(self.now_ms.saturating_mul(1_000)).ceiling(), run)
     }
 }
 

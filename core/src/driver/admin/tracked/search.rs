@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::life_cycle::{Dedupe, Evidence, Place, Record, Unsettled};
+use super::life_cycle::{Dedupe, Evidence, Place, Unsettled};
 use super::tracking::Tracking;
 use crate::driver::admin::{Broker, Scope, parse, word};
 use crate::driver::client::Error;
@@ -13,6 +13,7 @@ use crate::key;
 use crate::name::MessageId;
 use crate::reply::{Reply, View};
 use crate::script::Lua;
+use crate::topic::record::Record;
 use crate::topic::run::{Run, is_reusable};
 
 /// A job in one group.

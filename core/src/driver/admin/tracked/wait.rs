@@ -99,7 +99,8 @@ impl Wait {
         // A record without a run can be of any run that began before it was written.
         let written = latest.written_ms.filter(|_| latest.run == Run::FIRST);
         let run = written.map_or(latest.run, |ms| Run(ms.saturating_mul(1_000)));
-        let is_earlier = self.awaited.is_some_and(|awaited| evidence.order(run) < evidence.order(awaited));
+        let is_earlier =
+            self.awaited.is_some_and(|awaited| run.order(evidence.now_ms) < awaited.order(evidence.now_ms));
         // The awaited run is on a missing broker, unless it has turned out to be a duplicate.
         if is_earlier && latest.status.state != TrackedState::Unknown && evidence.dedupe == Dedupe::None {
             self.on_outage();

@@ -7,9 +7,9 @@ use core::task::Poll;
 use bytes::Bytes;
 
 use super::{Job, Reject};
-use crate::driver::controls::MAX_TEXT;
 use crate::driver::message::{ControlRequest, Message, Note};
 use crate::driver::settings::Controlled;
+use crate::topic::record::MAX_TEXT;
 
 impl Job {
     /// Sets the progress in the job's [status](crate::driver::Group::status), from 0 to 100. It is written once a second, so

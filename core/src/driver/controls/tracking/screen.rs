@@ -3,10 +3,10 @@
 use alloc::collections::{BTreeSet, VecDeque};
 use core::time::Duration;
 
-use super::Source;
-use super::io::{GateTag, Io, Tag};
-use super::tracking::{BATCH, mark_queries};
-use super::waiting::Waiting;
+use super::{BATCH, mark_queries};
+use crate::driver::controls::Source;
+use crate::driver::controls::io::{GateTag, Io, Tag};
+use crate::driver::controls::waiting::Waiting;
 use crate::id::{BrokerId, DeliveryId};
 use crate::time::Mono;
 
@@ -14,7 +14,7 @@ use crate::time::Mono;
 const PATIENCE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-pub(super) struct Screen {
+pub(in crate::driver::controls) struct Screen {
     asked: BTreeSet<DeliveryId>,
     /// The brokers that have not replied. They are not asked again, so a frozen one delays only one batch.
     unanswered: BTreeSet<BrokerId>,
@@ -25,7 +25,7 @@ pub(super) struct Screen {
 
 impl Screen {
     /// How many of the messages after the `reserved` ones may be offered. If none, their brokers are being asked.
-    pub(super) fn passed(
+    pub(crate) fn passed(
         &mut self,
         waiting: &VecDeque<Waiting>,
         reserved: usize,
@@ -56,14 +56,14 @@ impl Screen {
         if self.awaited.is_empty() { self.asked.len() } else { 0 }
     }
 
-    pub(super) fn on_reply(&mut self, broker: BrokerId, now: Mono) {
+    pub(crate) fn on_reply(&mut self, broker: BrokerId, now: Mono) {
         self.unanswered.remove(&broker);
         if self.awaited.remove(&broker) && self.awaited.is_empty() {
             self.until = now + PATIENCE;
         }
     }
 
-    pub(super) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         (!self.awaited.is_empty()).then_some(self.until)
     }
 }

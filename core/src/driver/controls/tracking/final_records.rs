@@ -8,16 +8,17 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use super::Source;
-use super::io::{Io, Tag};
-use super::script::Response;
-use super::tracking::{self, BATCH, Record};
+use super::{BATCH, Update};
+use crate::driver::controls::Source;
+use crate::driver::controls::io::{Io, Tag};
+use crate::driver::controls::script::Response;
 use crate::driver::message::Fault;
 use crate::id::BrokerId;
 use crate::op::Verdict;
 use crate::output::Delivery;
 use crate::sync::Arc;
 use crate::time::Mono;
+use crate::topic::record::TrackedState::{Cancelled, Dead, Done, Waiting};
 
 /// The most bytes of results in one script.
 const BATCH_BYTES: usize = 1 << 20;
@@ -27,8 +28,8 @@ const STORE_WAIT: Duration = Duration::from_secs(600);
 const LONG_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(super) struct FinalRecords {
-    queued: Vec<Record>,
+pub(in crate::driver::controls) struct FinalRecords {
+    queued: Vec<Update>,
     /// The batches whose replies were lost since the last flush.
     unconfirmed: Vec<Batch>,
     /// The batches whose stores are unavailable.
@@ -38,7 +39,7 @@ pub(super) struct FinalRecords {
 /// Records of one subscription and one broker.
 #[derive(Default)]
 struct Batch {
-    records: Vec<Record>,
+    records: Vec<Update>,
     /// The broker that has a copy, and until when the batch waits for its own.
     copy: Option<(BrokerId, Mono)>,
 }
@@ -50,46 +51,46 @@ impl Batch {
         if let Some(own) = io.brokers.with_store_of(io.engine, first.broker) {
             // If a failover undoes a success, deduplication skips the job instead of recording it again.
             if let Some(second) = first.source.spec.dedupe.and_then(|_| io.brokers.next_to(own)) {
-                let done: Vec<Record> = self.records.iter().filter(|record| record.state == "done").cloned().collect();
-                tracking::write_call(&done, io)
-                    .into_iter()
-                    .for_each(|call| io.send(second, call, Tag::Records(Vec::new())));
+                let done: Vec<Update> = self.records.iter().filter(|record| record.state == Done).cloned().collect();
+                if let Some(call) = super::write_call(&done, io) {
+                    io.send(second, call, Tag::Records(Vec::new()));
+                }
             }
-            io.send(own, tracking::write_call(&self.records, io)?, Tag::Records(self.records));
+            io.send(own, super::write_call(&self.records, io)?, Tag::Records(self.records));
             return None;
         }
         if !self.copy.is_some_and(|(broker, _)| io.engine.is_ready(broker)) {
             let until = io.now.mono + STORE_WAIT.min(first.source.settings.track?.saturating_add(first.wait));
-            self.copy = tracking::write(&self.records, Tag::Records(Vec::new()), io).map(|broker| (broker, until));
+            self.copy = super::write(&self.records, Tag::Records(Vec::new()), io).map(|broker| (broker, until));
         }
         Some(self)
     }
 }
 
 impl FinalRecords {
-    pub(super) fn push(&mut self, record: Record) {
+    pub(crate) fn push(&mut self, record: Update) {
         self.queued.push(record);
     }
 
     /// Acknowledges, reports and records a cancelled job that has not started.
-    pub(super) fn skip(&mut self, source: &Arc<Source>, delivery: &Delivery, io: &mut Io<'_>) {
+    pub(crate) fn skip(&mut self, source: &Arc<Source>, delivery: &Delivery, io: &mut Io<'_>) {
         let _ = io.engine.skip_cancelled(io.now, delivery.delivery, false);
-        if let Some(record) = Record::of(source, delivery, "cancelled") {
+        if let Some(record) = Update::of(source, delivery, Cancelled) {
             io.report(source.cancelled(record.id, "it is skipped"));
             self.push(record);
         }
     }
 
     /// Dead-letters and records a job that has arrived without an attempt left.
-    pub(super) fn dead_letter(&mut self, source: &Arc<Source>, delivery: &Delivery, io: &mut Io<'_>) {
+    pub(crate) fn dead_letter(&mut self, source: &Arc<Source>, delivery: &Delivery, io: &mut Io<'_>) {
         if io.engine.settle(io.now, delivery.delivery, Verdict::Reject { reason: "deliveries".into() }, false).is_ok() {
             let (attempt, text) = (delivery.attempt - 1, "the delivery limit was reached".into());
-            self.queued.extend(Record::of(source, delivery, "dead").map(|of| Record { attempt, text, ..of }));
+            self.queued.extend(Update::of(source, delivery, Dead).map(|of| Update { attempt, text, ..of }));
         }
     }
 
     /// Snoozes and records a job that has not started. Returns whether the consumer still had it.
-    pub(super) fn snooze(
+    pub(crate) fn snooze(
         &mut self,
         source: &Arc<Source>,
         delivery: &Delivery,
@@ -97,20 +98,20 @@ impl FinalRecords {
         io: &mut Io<'_>,
     ) -> bool {
         let had_it = io.engine.snooze(io.now, delivery.delivery, wait, false).is_ok();
-        self.queued.extend(Record::of(source, delivery, "waiting").filter(|_| had_it).map(|of| Record { wait, ..of }));
+        self.queued.extend(Update::of(source, delivery, Waiting).filter(|_| had_it).map(|of| Update { wait, ..of }));
         had_it
     }
 
     /// Returns a job to its tenant queue, and records a long wait.
-    pub(super) fn put_back(&mut self, source: &Arc<Source>, delivery: &Delivery, wait: Duration, io: &mut Io<'_>) {
+    pub(crate) fn put_back(&mut self, source: &Arc<Source>, delivery: &Delivery, wait: Duration, io: &mut Io<'_>) {
         if wait >= LONG_WAIT && io.engine.is_in_flight(delivery.delivery) {
-            self.queued.extend(Record::of(source, delivery, "waiting").map(|record| Record { wait, ..record }));
+            self.queued.extend(Update::of(source, delivery, Waiting).map(|record| Update { wait, ..record }));
         }
         io.engine.put_back(io.now, delivery.delivery, wait);
     }
 
     /// Writes the records, oldest first. A late one cannot undo the end of a run.
-    pub(super) fn flush(&mut self, io: &mut Io<'_>) {
+    pub(crate) fn flush(&mut self, io: &mut Io<'_>) {
         let mut due = if io.has_fleet_changed { mem::take(&mut self.stranded) } else { Vec::new() };
         due.append(&mut self.unconfirmed);
         let mut open: BTreeMap<_, (Batch, usize)> = BTreeMap::new();
@@ -127,11 +128,11 @@ impl FinalRecords {
         self.stranded.extend(batches.filter_map(|batch| batch.write(io)));
     }
 
-    pub(super) fn on_response(&mut self, records: Vec<Record>, response: &Response, io: &mut Io<'_>) {
+    pub(crate) fn on_response(&mut self, records: Vec<Update>, response: &Response, io: &mut Io<'_>) {
         match (&response.result, records.first()) {
             (_, None) => {}
             (Err(Fault::Unavailable), _) => self.unconfirmed.push(Batch { records, copy: None }),
-            (_, Some(record)) => drop(tracking::cancelled(response, &record.source, io)),
+            (_, Some(record)) => drop(super::cancelled(response, &record.source, io)),
         }
     }
 }

@@ -14,6 +14,11 @@ use crate::output::Unready;
 use crate::sync::{Arc, Mutex};
 use crate::time::Mono;
 
+#[cfg(all(test, loom))]
+mod loom;
+#[cfg(all(test, not(loom)))]
+mod tests;
+
 /// How long a lost store is remembered. It covers a restart; the roster covers longer outages.
 const MEMORY: Duration = Duration::from_secs(60);
 /// How long after a failover producers need to send again what it has lost.

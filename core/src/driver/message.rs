@@ -32,8 +32,6 @@ use crate::time::{Mono, Now};
 use crate::topic::Trace;
 
 mod listener;
-#[cfg(all(test, loom))]
-mod loom;
 #[cfg(all(test, not(loom)))]
 mod tests;
 

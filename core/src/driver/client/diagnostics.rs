@@ -12,7 +12,7 @@ use futures_core::Stream;
 
 use super::{Client, Stopped};
 use crate::diagnostic::{Diagnostic, Level, SignatureRefusals};
-use crate::driver::message::{Completion, Events, FleetEvent, Message, Skipped, Watcher};
+use crate::driver::message::{Completion, Events, FleetEvent, Message, Watcher};
 use crate::driver::reports::{Health, HealthStatus};
 use crate::engine::{Engine, Obstacles};
 use crate::options::Options;

@@ -3,7 +3,6 @@
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
-use core::future::Future;
 use core::time::Duration;
 
 use super::{BrokerInfo, Client};

@@ -70,7 +70,7 @@ fn answer(inbox: &Small, ticket: Option<Ticket>, result: u32) {
     let mut batch = Completions::new();
     batch.push(ticket.expect("a message with a ticket"), result);
     inbox.complete(&mut batch);
-    assert!(batch.is_empty());
+    assert_eq!(batch.len(), 0);
 }
 
 /// Nothing is outstanding, nobody waits, no slot is taken.

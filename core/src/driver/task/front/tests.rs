@@ -1,3 +1,5 @@
+use core::time::Duration;
+
 use super::*;
 use crate::config::Config;
 use crate::rng::Seed;

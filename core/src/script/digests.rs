@@ -7,7 +7,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "b6fa0f9ca844287ae2c38983ead849e73c1abeb9", // CallRecover
     "3dd098331d2a09c7f68f972d6e85f32aad01d75f", // CallTake
     "477a52a22cd9eb6276a2685a42861e574074eb8a", // Cancel
-    "d258983835fc67f070708c524c7936a218391f40", // Claim
+    "b1c1e95190a911704efb7aeda53c9827721668be", // Claim
     "0a16627dea851e822332eec4bcc83255c0da7836", // Dead
     "fbeacfaeb38492a3c233b329b74928fcfa53fd7b", // Due
     "8d113ec776a767d281b3a8d2304610b9eb81e48d", // Ensure
@@ -54,7 +54,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "b72dcc5aa9ee8940ef4f7efd41ea62b396d66602", // Recur
     "76ea336a6e17a70b8d75753bc7673477fa1c73ef", // Refund
     "a54f34cdf027bff2bcc8c0d12cc743399c77deb4", // Tokens
-    "48cda9760705cb611266231c1ba6796e678f135e", // Track
+    "b7924c860d227e82197c7158995aef5db6ea381d", // Track
     "509406b6c2b857406c89a9b1b405cb249d6b73fd", // Views
     "bb8f4dc6ab3ec9356fcab7fc2e01c9700518605e", // FindJob
     "ac80f999ac334fd75076036884e401edbb0c29da", // Added
@@ -83,7 +83,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "284016890ddec22bfde27c0b4aa34edda4a71334", // QueuePage
     "65418745c3a157608e6c68db290d52e4b3e68ab1", // QueueRemove
     "0e6d54535b604da8fb795608410e9fde95db7b05", // RecordsGet
-    "3a5a39d69f5016ee6059b7de9a4fb9dfddec2f3b", // RecordsPut
+    "bb976a725cb838e978c7eb3b934b577733a4694f", // RecordsPut
     "6d656dd3d868955f391b516e257299756a078767", // ReleaseBacklog
     "4034054e5febc39706e99b9dc9c131ab1be5422a", // RemoveBacklog
     "473cea07f583c796ca00f4c1a27e30a23d11ed44", // ReorderLock

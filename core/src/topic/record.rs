@@ -163,6 +163,8 @@ impl Record {
     }
 
     /// Of two records of one run, the one with the higher rank counts. A consumer that has lost a message can write late.
+    ///
+    /// `Running` has its rank only until it becomes `Stalled`. Scripts rank it as stalled, because they delete the other record.
     fn rank(&self) -> (bool, bool, u64) {
         (self.state == Done, self.state.is_final() || self.state == Running, self.written_ms)
     }
@@ -174,3 +176,6 @@ fn split(value: &[u8]) -> Option<([&str; 5], usize)> {
     let words: Vec<&str> = core::str::from_utf8(&value[..end]).ok()?.split(' ').collect();
     Some((*words.first_chunk()?, end + 1))
 }
+
+#[cfg(all(test, not(loom)))]
+mod tests;

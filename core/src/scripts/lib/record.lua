@@ -1,6 +1,7 @@
--- A group's record of a job's latest run. Needs lib/run.lua.
+-- A group's record of a job's latest run. topic/record.rs has the same rules. Needs lib/run.lua.
 -- The run is in a second field, which also has the form of a record, so that older releases ignore and move it.
-local FINAL = { done = true, dead = true, cancelled = true, expired = true }
+-- Within a run, a higher rank counts. Other states have rank 0.
+local RANK = { done = 2, dead = 1, cancelled = 1, expired = 1, replaced = 1 }
 local function parse_record(value, run_value)
   local state, figures, written, expires, at = string.match(value or '', '^(%a+) (%d+ %S+) (%d+) (%d+)\n()')
   if not state then return nil end
@@ -14,16 +15,25 @@ local function read_record(key, group, now)
   local record = parse_record(values[1], values[2])
   return record and record.expires > now and record or nil
 end
--- Whether a state of `run` replaces the record `old`. Runs above `ceiling` are from a clock that has been set back.
+-- Whether the record `new` counts instead of `old`. Runs above `ceiling` are from a clock that has been set back.
+local function outranks(new, old, ceiling, has_name)
+  if new.run == old.run then
+    local lead = (RANK[new.state] or 0) - (RANK[old.state] or 0)
+    return lead > 0 or lead == 0 and new.written > old.written
+  end
+  -- An older release's record states no run, so only its time compares with the others.
+  if new.run == 0 then return new.written > old.written and (has_name or new.state == 'done') end
+  if old.run == 0 then return not outranks(old, new, ceiling, has_name) end
+  if (new.run > ceiling) ~= (old.run > ceiling) then return old.run > ceiling end
+  return new.run > old.run
+end
+-- Whether a state of `run` that is written now replaces the record `old`.
 local function replaces(old, run, state, ceiling)
   if not old then return true end
-  if run == old.run then
-    -- Only a new delivery reopens a run. Other writes may come from a consumer that has lost the message.
-    return state == 'done' or old.state ~= 'done' and (FINAL[state] or state == 'starting' or not FINAL[old.state])
-  end
-  if run == 0 then return old.state == 'dead' end -- an older release's replay
-  if old.run > 0 and (run > ceiling) ~= (old.run > ceiling) then return old.run > ceiling end
-  return run > old.run
+  -- Only a new delivery reopens a run. Other writes may come from a consumer that has lost the message.
+  if run == old.run and state == 'starting' then return old.state ~= 'done' end
+  if run == 0 and old.run > 0 then return old.state == 'dead' end -- an older release's replay
+  return outranks({ run = run, state = state, written = old.written + 1 }, old, ceiling)
 end
 -- A key outlives its record by a second, so that the end of a quick job need not extend it.
 local function record_times(written, expires, now)

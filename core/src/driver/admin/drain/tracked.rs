@@ -15,9 +15,11 @@ use super::targets::Targets;
 use crate::driver::admin::keys::Scan;
 use crate::driver::admin::{PAGE, PAGE_BYTES, parse, word};
 use crate::driver::client::Error;
+use crate::driver::message::Completion;
 use crate::key::{self, Key};
 use crate::reply::{Reply, View};
 use crate::script::Lua;
+use crate::topic::run::Run;
 
 pub(super) async fn copy_marks(source: &Broker, targets: &Targets, sets: &[Key]) -> Result<(), Error> {
     for set in sets {
@@ -41,6 +43,7 @@ pub(super) async fn copy_marks(source: &Broker, targets: &Targets, sets: &[Key])
 
 /// Copies the records that were written at `since_ms` or later.
 pub(super) async fn copy_records(source: &Broker, targets: &Targets, since_ms: u64) -> Result<(), Error> {
+    let lead_ms = targets.iter().map(|target| target.offset_ms).fold(0, i64::max);
     let mut targets = RecordTargets::new(targets, Room::takes_remainder);
     let mut scan = Scan::new(key::JOBS, Some("hash"));
     while let Some(keys) = scan.next(source).await? {
@@ -57,13 +60,23 @@ pub(super) async fn copy_records(source: &Broker, targets: &Targets, since_ms: u
             // Each repetition has one target less.
             while !is_stored {
                 let (index, target) = targets.roomiest();
-                is_stored = targets
-                    .put(index, Lua::RecordsPut, &names, [&[word(target.offset_ms)], &fields[..]].concat())
-                    .await?;
+                let ceiling = fleet_time(source, lead_ms).await?.ceiling();
+                let args = [&[word(target.offset_ms)], &fields[..], &[word(ceiling)]].concat();
+                is_stored = targets.put(index, Lua::RecordsPut, &names, args).await?;
             }
         }
     }
     Ok(())
+}
+
+/// The time on the fleet's fastest clock. That of a target is `lead_ms` ahead of the source's. The engine also knows the
+/// clocks of the brokers that are no targets, but has not just read them.
+async fn fleet_time(source: &Broker, lead_ms: i64) -> Result<Run, Error> {
+    let measured = Run(source.now_ms().await?.saturating_add_signed(lead_ms).saturating_mul(1_000));
+    match source.admin.client.read(|engine, now| Completion::Run(engine.fleet_time(now.mono))).await {
+        Ok(Completion::Run(known)) => Ok(known.max(measured)),
+        _ => Err(Error::Stopped),
+    }
 }
 
 fn hashes(reply: &Reply) -> Option<Vec<Vec<Bytes>>> {

@@ -6,8 +6,8 @@ pub(super) const DIGESTS: &[&str] = &[
     "6081eb5d6b805b229d63b097ce1601c82ba863e3", // CallAsk
     "b6fa0f9ca844287ae2c38983ead849e73c1abeb9", // CallRecover
     "3dd098331d2a09c7f68f972d6e85f32aad01d75f", // CallTake
-    "477a52a22cd9eb6276a2685a42861e574074eb8a", // Cancel
-    "b1c1e95190a911704efb7aeda53c9827721668be", // Claim
+    "4da108c3bd8bb09399ca49208f2a37a7417edfe6", // Cancel
+    "8ba06fe20d62bc719b03c6aad60fc52edbfa1e4d", // Claim
     "0a16627dea851e822332eec4bcc83255c0da7836", // Dead
     "fbeacfaeb38492a3c233b329b74928fcfa53fd7b", // Due
     "8d113ec776a767d281b3a8d2304610b9eb81e48d", // Ensure
@@ -27,7 +27,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "852cf392361157adbabfb2b2a2649f849f0c888a", // Renew
     "a139ce94b90fa5cde6bf70516cd1d90d34d0c98e", // Replay
     "e12ef9c27fe9def759f6bae909bfe22ac56e93e9", // Retry
-    "881e18f35bd4e748319c54f822f56891bfac3162", // Schedule
+    "d9b1a204c41e3f95b50033c5d4391caf702f9677", // Schedule
     "80de084a1698a9741e09af094dfe2814a8af8174", // Skip
     "acfff414f7cb8c9b7973b90abe7c436d22683fc4", // Start
     "5676994c293ad0058782b202f44a10b567a08828", // Tail
@@ -54,11 +54,11 @@ pub(super) const DIGESTS: &[&str] = &[
     "b72dcc5aa9ee8940ef4f7efd41ea62b396d66602", // Recur
     "76ea336a6e17a70b8d75753bc7673477fa1c73ef", // Refund
     "a54f34cdf027bff2bcc8c0d12cc743399c77deb4", // Tokens
-    "b7924c860d227e82197c7158995aef5db6ea381d", // Track
+    "05035bae9dadbc0173ea4abd5a3266f81519b66d", // Track
     "509406b6c2b857406c89a9b1b405cb249d6b73fd", // Views
-    "bb8f4dc6ab3ec9356fcab7fc2e01c9700518605e", // FindJob
+    "e885418f3b36bd9f54cfee5d07614a398966f3b3", // FindJob
     "ac80f999ac334fd75076036884e401edbb0c29da", // Added
-    "af41668fb46309a123ef4bb888fd4cb1ceac46e6", // BucketPut
+    "84289afc3f712df1457c75c80acfcaacf6f4f1cb", // BucketPut
     "99979dbcf3bc0086241ace04aab778c33c7aa680", // CheckAcl
     "5972fa2d5167faa6f598d71ebc23c701bd385551", // CheckWrite
     "41a19042faa57e38138584b533fd7f5a84b53520", // Continuity
@@ -66,7 +66,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "632b79d6cd93f2602ead9b3f28bce39a7385a347", // DeadReasons
     "77a371530f2c69f3ae952953c4b8842530cb49c0", // DelayedPut
     "923fe5b51e3a1f544e22cf2fe3f016d207a72802", // DeleteEntries
-    "89d4d151dcd233ff2ae423a58ba10f777a416400", // EndSkipped
+    "4178fb0744a30cc9035f962ea41ca723884b3a60", // EndSkipped
     "55e424e9cccb350acb70c6f88a617c39b36885a2", // Failures
     "d8457482233fb4c7702c4c1dedfb0a5dc5000c15", // HandledGet
     "c1eb5addba9fcf8bfa2894200d322a071247e80d", // HandledPut
@@ -83,7 +83,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "284016890ddec22bfde27c0b4aa34edda4a71334", // QueuePage
     "65418745c3a157608e6c68db290d52e4b3e68ab1", // QueueRemove
     "0e6d54535b604da8fb795608410e9fde95db7b05", // RecordsGet
-    "bb976a725cb838e978c7eb3b934b577733a4694f", // RecordsPut
+    "a64e8a5963d1bcf9dc245deb8711ede14b7951d9", // RecordsPut
     "6d656dd3d868955f391b516e257299756a078767", // ReleaseBacklog
     "4034054e5febc39706e99b9dc9c131ab1be5422a", // RemoveBacklog
     "473cea07f583c796ca00f4c1a27e30a23d11ed44", // ReorderLock

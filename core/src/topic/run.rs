@@ -86,14 +86,5 @@ impl fmt::Display for Run {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_runs_of_a_process_increase_unless_the_clock_was_set_far_back() {
-        assert_eq!(Run(5).next(Run(9)), Run(9));
-        assert_eq!(Run(9).next(Run(5)), Run(10));
-        assert_eq!(Run(SLACK_US + 6).next(Run(5)), Run(5));
-    }
-}
+#[cfg(all(test, feature = "std", not(loom)))]
+mod tests;

@@ -13,10 +13,15 @@ local function job_of(fields, stream, entry)
   end
   if not string.find(f.id or '', UUID) then return nil end
   local id, is_adopted = string.lower(f.id), stream and not string.find(stream, 'stream:topic:', 1, true)
-  if is_adopted or not f.payload and stream and string.find(stream, ':p:%d+$') then return id, 0 end
+  local has_name = f.payload and is_reusable(id)
+  if is_adopted or not has_name and stream and string.find(stream, ':p:%d+$') then return id, 0 end
   if stated('dead-replay') then return id, stated('dead-replay'), true end
-  if not (f.payload and is_reusable(id)) then return id, 0 end
-  local ms, seq = string.match(string.match(f.origin or '', '^%d+%-%d+$') or entry or '', '(%d+)%-(%d+)')
+  if not has_name then return id, 0 end
+  local function is_u64(n)
+    return not string.find(n, '^0.') and (#n < 20 or #n == 20 and n <= '18446744073709551615')
+  end
+  local ms, seq = string.match(f.origin or '', '^(%d+)%-(%d+)$')
+  if not (ms and is_u64(ms) and is_u64(seq)) then ms, seq = string.match(entry or '', '(%d+)%-(%d+)') end
   return id, stated('flota-run') or ms and math.min(ms, 2 ^ 43) * 1000 + string.sub(seq, -3)
 end
 -- The fields of an item of a bucket, or none.

@@ -37,8 +37,7 @@ mod tests;
 mod times;
 mod tracked;
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -57,7 +56,9 @@ use crate::topic::{BadName, MAX_PARTITIONS};
 pub use coverage::Coverage;
 pub use dead::{DeadLetter, DeadLetterPages, Sweep, Swept};
 pub use doctor::{Doctor, Finding};
-pub use drain::{Drain, DrainPreview, Drained, Fit, Left, LeftKind, on_stop};
+pub use drain::{Drain, DrainPreview, Drained, Left, LeftKind};
+#[doc(hidden)]
+pub use drain::{Fit, on_stop};
 pub use groups::{ConsumerStatus, GroupChange, GroupState, GroupStatus};
 pub use grow::Grown;
 pub use jobs::{JobList, JobState, ListedJob};
@@ -123,31 +124,6 @@ impl Client {
     }
 }
 
-impl Admin {
-    async fn partitions(&self, broker: &Broker, topic: Option<&str>) -> Result<BTreeMap<String, BTreeSet<u32>>, Error> {
-        let keys = match topic {
-            // Other clients may use partitions that the topic's meta key does not count, so try every number.
-            Some(topic) => {
-                let streams: Vec<Key> = (0..MAX_PARTITIONS).map(|number| key::partition(topic, number)).collect();
-                broker.existing(&streams, "stream").await?
-            }
-            None => broker.keys(&key::partition_pattern(None), "stream").await?,
-        };
-        let mut found: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
-        for (name, partition) in keys.iter().filter_map(|key| key::parse_partition(key)) {
-            found.entry(name.into()).or_default().insert(partition);
-        }
-        if topic.is_none() {
-            let forbidden = broker.forbidden_streams(&keys).await?;
-            found.retain(|name, _| !forbidden.contains(name));
-        }
-        for name in broker.topics_with_scheduled(topic).await? {
-            found.entry(name).or_default();
-        }
-        Ok(found)
-    }
-}
-
 fn check(topic: &str) -> Result<(), Error> {
     if key::is_topic(topic) { Ok(()) } else { Err(Error::Name(BadName(topic.into()))) }
 }
@@ -178,6 +154,23 @@ impl Broker {
 
     fn unexpected(&self) -> Error {
         Error::Op(OpError::Unanswered(self.info.address.clone()))
+    }
+
+    async fn now_ms(&self) -> Result<u64, Error> {
+        self.read(Command::Time, parse::time).await
+    }
+
+    /// The partitions of a topic that have a stream here.
+    async fn partitions(&self, topic: &str) -> Result<BTreeSet<u32>, Error> {
+        // Other clients may use partitions that the topic's meta key does not count, so try every number.
+        let streams: Vec<Key> = (0..MAX_PARTITIONS).map(|number| key::partition(topic, number)).collect();
+        let found = self.existing(&streams, "stream").await?;
+        self.topics_with_scheduled(Some(topic)).await?;
+        Ok(found.iter().filter_map(|key| Some(key::parse_partition(key)?.1)).collect())
+    }
+
+    async fn groups(&self, stream: &Key) -> Result<Vec<parse::Group>, Error> {
+        self.read(words(["XINFO", "GROUPS", stream.as_str()]), parse::groups).await
     }
 
     async fn length(&self, stream: &Key) -> Result<u64, Error> {

@@ -35,6 +35,9 @@ mod listener;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
+/// Releases a message without using an attempt.
+pub(crate) const UNSTARTED: Verdict = Verdict::Release { started: false };
+
 /// The inbox of a driver.
 pub(crate) type Mailbox = Inbox<Message, Completion>;
 

@@ -39,20 +39,7 @@ mod tls;
 mod wakers;
 mod worker;
 
-pub use admin::{
-    Admin, ConsumerStatus, Coverage, DeadLetter, DeadLetterPages, Discarded, Drain, DrainPreview, Drained, GroupChange,
-    GroupReport, GroupState, GroupStatus, Grown, KeySpace, Left, LeftKind, Letters, NewestDeadLetters, PartitionReport,
-    Retained, Seen, Sweep, Swept, Tail, TopicOnBroker, TopicReport,
-};
-pub use admin::{
-    BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
-    ShardSnapshot, Snapshot, TenantSnapshot, TopicKind, TopicSnapshot,
-};
-pub use admin::{Cancellation, JobStatus};
-pub use admin::{Doctor, Finding, RosterEntry, RosterState};
-#[doc(hidden)]
-pub use admin::{Fit, on_stop};
-pub use admin::{JobList, JobState, ListedJob, ScheduledMessage, ScheduledSelection};
+pub use admin::*;
 pub use alarm::{Alarm, Timer};
 #[doc(hidden)]
 pub use client::activity::Activity;

@@ -4,13 +4,12 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use super::scope::refusal;
+use super::scope::is_denied;
 use super::{Broker, parse, words};
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::Error;
 use crate::key;
 use crate::name::is_consumer_name;
-use crate::reply::ErrorClass;
 
 /// Another program's worker counts as connected for this long after its last command, because its connection has no name.
 const ACTIVE_MS: u64 = 30_000;
@@ -27,7 +26,7 @@ impl Broker {
         for marker in keys {
             let Some(stream) = key::behind_marker(marker.as_bytes()) else { continue };
             match self.read(words(["EXISTS", marker]), parse::any).await {
-                Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {}
+                Err(error) if is_denied(&error) => {}
                 other => {
                     other?;
                     continue;

@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::letters::{Search, entry_id};
+use super::letters::Search;
 use super::scope::is_outage;
-use super::{Access, Admin, Broker, Letters, PAGE, SCRIPT_VALUES, parse, words};
-use crate::command::{Arg, By, Command, Eval};
+use super::{Access, Admin, Broker, Letters, PAGE, SCRIPT_VALUES, on, parse, words};
+use crate::command::Arg;
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
@@ -317,9 +317,8 @@ impl Broker {
         let mut args = alloc::vec![Arg::Text(group.into()), Arg::from(partition)];
         args.extend(entries.iter().map(|id| Arg::Id(*id)));
         args.push(Arg::Text(alloc::format!("run {}", self.admin.begin_runs(entries.len()).await?).into()));
-        let keys = alloc::vec![key::dead_letters(topic), target];
-        let eval = Eval { script: Script::Replay, keys, args };
-        self.read(Command::Eval(eval.into(), By::Sha1), parse::replayed).await
+        let keys = [key::dead_letters(topic), target];
+        self.eval(Script::Replay, &keys, args, parse::replayed).await
     }
 
     /// Does the work of the replay script with plain commands. Returns false if the dead letter is gone.
@@ -339,10 +338,7 @@ impl Broker {
     }
 
     async fn delete(&self, topic: &str, entries: &[StreamId]) -> Result<u64, Error> {
-        let (stream, ids) = (key::dead_letters(topic), entries.iter().map(ToString::to_string));
-        let ids: Vec<String> = ids.collect();
-        let command = ["XDEL", stream.as_str()].into_iter().chain(ids.iter().map(String::as_str));
-        self.read(words(command), parse::number).await
+        self.read(on("XDEL", &key::dead_letters(topic), entries.iter().map(super::word)), parse::number).await
     }
 
     /// The stream and group that a dead letter returns to. Without a valid group it goes to a partition, for all groups.
@@ -407,7 +403,7 @@ pub(super) fn headers(entries: &Entries, at: usize) -> Vec<(String, Bytes)> {
 }
 
 pub(super) fn id(entries: &Entries, at: usize) -> String {
-    entries.field(at, b"id").map_or_else(|| entry_id(entries, at), |id| String::from_utf8_lossy(id).into())
+    entries.field(at, b"id").map_or_else(|| entries.id(at).to_string(), |id| String::from_utf8_lossy(id).into())
 }
 
 pub(super) fn partition(entries: &Entries, at: usize) -> u32 {

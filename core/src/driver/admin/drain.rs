@@ -530,10 +530,6 @@ fn handled_of(partition: &PartitionReport) -> u64 {
 }
 
 impl Broker {
-    async fn now_ms(&self) -> Result<u64, Error> {
-        self.read(crate::command::Command::Time, parse::time).await
-    }
-
     /// When the drain mark was set, by the broker's clock.
     async fn marked_at_ms(&self) -> Result<Option<u64>, Error> {
         let time = |reply: &Reply| Some(reply.view().as_str().and_then(|text| text.parse().ok()));

@@ -11,9 +11,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::adopted::is_other_worker;
-use super::parse::{self, Group, pairs};
+use super::parse::{self, pairs};
 use super::{Access, Admin, Broker, PAGE, Scope, check, words};
-use crate::command::{Arg, By, Command, Eval};
+use crate::command::{Arg, Command};
 use crate::config::Endpoint;
 use crate::driver::client::{Error, InUse};
 use crate::key::{self, Key};
@@ -155,7 +155,7 @@ impl Admin {
         let prepare = |broker: Broker| async move {
             // Clear the deduplication keys on all brokers first, or replayed messages would be skipped as duplicates.
             broker.forget_handled(topic, group).await?;
-            let now_ms = broker.read(Command::Time, parse::time).await?;
+            let now_ms = broker.now_ms().await?;
             Ok(to.start(now_ms))
         };
         let starts = scope.each(prepare).await?;
@@ -166,7 +166,7 @@ impl Admin {
         registry.begin_anew(topic, group, &told);
         let registry = &registry;
         let reset = |broker: Broker, start: StreamId| async move {
-            let partitions = self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default();
+            let partitions = broker.partitions(topic).await?;
             let pending = broker.pending(topic, &partitions, group).await?;
             let streams: Vec<Key> = partitions.iter().map(|partition| key::partition(topic, *partition)).collect();
             broker.end_skipped_jobs(topic, &partitions, group, start).await?;
@@ -200,7 +200,7 @@ impl Admin {
         registry.delete(topic, group);
         let registry = &registry;
         let delete = |broker: Broker| async move {
-            let partitions = self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default();
+            let partitions = broker.partitions(topic).await?;
             let pending = broker.pending(topic, &partitions, group).await?;
             let streams: Vec<Key> = partitions.iter().map(|partition| key::partition(topic, *partition)).collect();
             broker.register(topic, &streams, registry.args_of(topic, group, None)).await?;
@@ -235,8 +235,8 @@ impl Admin {
         let is_registered = registry.groups(topic).any(|(name, live, ..)| name == group && (live || deleted));
         // Another program may have created the group directly on the streams.
         let is_on_streams = |broker: Broker| async move {
-            for partition in self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default() {
-                if broker.groups(topic, partition).await?.iter().any(|its| its.name == group) {
+            for partition in broker.partitions(topic).await? {
+                if broker.groups(&key::partition(topic, partition)).await?.iter().any(|its| its.name == group) {
                     return Ok(true);
                 }
             }
@@ -287,8 +287,8 @@ impl Admin {
         is_wanted: impl Fn(&str, u64) -> bool,
     ) -> Result<Vec<(String, String)>, Error> {
         let mut found = Vec::new();
-        for partition in self.partitions(broker, Some(topic)).await?.remove(topic).unwrap_or_default() {
-            for group in broker.groups(topic, partition).await? {
+        for partition in broker.partitions(topic).await? {
+            for group in broker.groups(&key::partition(topic, partition)).await? {
                 let holders = broker.consumers(&key::partition(topic, partition), &group.name).await?;
                 let there =
                     holders.into_iter().filter(|(name, _, idle_ms)| name != WAITING && is_wanted(name, *idle_ms));
@@ -342,21 +342,16 @@ impl Broker {
             calls.push((alloc::vec![key::meta(topic), key::groups(topic)], args));
         }
         for (keys, args) in calls {
-            let eval = Eval { script: Script::Ensure, keys, args };
-            self.read(Command::Eval(eval.into(), By::Sha1), Count::answered).await?;
+            self.eval(Script::Ensure, &keys, args, Count::answered).await?;
         }
         Ok(())
-    }
-
-    async fn groups(&self, topic: &str, partition: u32) -> Result<Vec<Group>, Error> {
-        self.read(words(["XINFO", "GROUPS", key::partition(topic, partition).as_str()]), parse::groups).await
     }
 
     /// The group's pending count, summed over `partitions`.
     async fn pending(&self, topic: &str, partitions: &BTreeSet<u32>, group: &str) -> Result<u64, Error> {
         let mut pending = 0u64;
         for partition in partitions {
-            let groups = self.groups(topic, *partition).await?;
+            let groups = self.groups(&key::partition(topic, *partition)).await?;
             let its = groups.iter().filter(|its| its.name == group).map(|its| its.pending);
             pending = its.fold(pending, u64::saturating_add);
         }
@@ -365,21 +360,15 @@ impl Broker {
 
     /// The group and name of each consumer connected to a topic. `None` if `CLIENT LIST` is denied.
     pub(super) async fn readers(&self, topic: &str) -> Result<Option<Vec<(String, String)>>, Error> {
-        let reader = |(name, _): (String, u32)| {
+        let reader = |(name, ..): (String, u32, u32)| {
             let (consumer, of, group) = parse_reader_name(&name)?;
             (of == topic).then(|| (group.into(), consumer.into()))
         };
         Ok(self.connections().await?.map(|all| all.into_iter().filter_map(reader).collect()))
     }
 
-    /// The name and idle seconds of each connection. `None` if `CLIENT LIST` is denied, as it is by `-@dangerous`.
-    pub(super) async fn connections(&self) -> Result<Option<Vec<(String, u32)>>, Error> {
-        let all = self.connections_with_age().await?;
-        Ok(all.map(|all| all.into_iter().map(|(name, idle_s, _)| (name, idle_s)).collect()))
-    }
-
-    /// Like [`connections`](Self::connections), with the age of each in seconds.
-    pub(super) async fn connections_with_age(&self) -> Result<Option<Vec<(String, u32, u32)>>, Error> {
+    /// The name, idle seconds and age in seconds of each connection. `None` if `CLIENT LIST` is denied, as by `-@dangerous`.
+    pub(super) async fn connections(&self) -> Result<Option<Vec<(String, u32, u32)>>, Error> {
         let reply = match self.admin.client.command(self.info.id, words(["CLIENT", "LIST"])).await {
             Err(Error::Op(crate::op::OpError::Refused(_))) => return Ok(None),
             other => other?,
@@ -410,8 +399,7 @@ impl Broker {
         let (mut dropped, mut offset, mut after) = (0u64, 0i64, String::from("-"));
         loop {
             let bucket = key::retry_bucket(topic, partition, group);
-            let keys =
-                alloc::vec![key::retry_stream(topic, partition, group), bucket.items, bucket.bodies, bucket.index];
+            let keys = [key::retry_stream(topic, partition, group), bucket.items, bucket.bodies, bucket.index];
             let page = i64::try_from(PAGE).unwrap_or(i64::MAX);
             let args = alloc::vec![
                 Arg::Text(group.into()),
@@ -421,8 +409,7 @@ impl Broker {
                 Arg::Text(after.as_str().into()),
                 Arg::Int(page)
             ];
-            let eval = Eval { script: Script::Skip, keys, args };
-            let (here, next_offset, next) = self.read(Command::Eval(eval.into(), By::Sha1), parse::skipped).await?;
+            let (here, next_offset, next) = self.eval(Script::Skip, &keys, args, parse::skipped).await?;
             dropped = dropped.saturating_add(here);
             if next_offset < 0 && next.is_empty() {
                 return Ok(dropped);

@@ -8,7 +8,6 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::{Access, Admin, Broker, check};
-use crate::command::{By, Command, Eval};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
@@ -87,8 +86,7 @@ impl Broker {
         let streams: Vec<Key> = (0..count.partitions).map(|i| key::partition(topic, i)).collect();
         let mut has = Count::default();
         for (keys, args) in registrations(topic, &streams, &count.args()) {
-            let eval = Eval { script: Script::Ensure, keys, args };
-            has = self.read(Command::Eval(eval.into(), By::Sha1), Count::answered).await?;
+            has = self.eval(Script::Ensure, &keys, args, Count::answered).await?;
         }
         Ok(has)
     }

@@ -58,9 +58,9 @@ impl Broker {
         state: JobState,
     ) -> Result<Vec<Source>, Error> {
         let (mut sources, mut partitions_of) = (Vec::new(), BTreeMap::<String, BTreeSet<u32>>::new());
-        for partition in self.admin.partitions(self, Some(topic)).await?.remove(topic).unwrap_or_default() {
+        for partition in self.partitions(topic).await? {
             let stream = key::partition(topic, partition);
-            let groups = self.groups_of(&stream).await?;
+            let groups = self.groups(&stream).await?;
             if groups.is_empty() && only.is_none() && state == JobState::Waiting {
                 let (keys, cursor) = ([stream.clone()].into(), "-".into());
                 sources.push(Source {
@@ -88,16 +88,12 @@ impl Broker {
             let streams: Vec<Key> = partitions.iter().map(|number| key::retry_stream(topic, *number, &name)).collect();
             let existing = self.existing(&streams, "stream").await?;
             for (stream, partition) in streams.iter().zip(partitions).filter(|(it, _)| existing.contains(it.as_str())) {
-                for group in self.groups_of(stream).await?.iter().filter(|group| group.name == name) {
+                for group in self.groups(stream).await?.iter().filter(|group| group.name == name) {
                     sources.extend(Source::of_stream(stream, Writer::Flota, partition, group, state));
                 }
             }
         }
         Ok(sources)
-    }
-
-    async fn groups_of(&self, stream: &Key) -> Result<Vec<parse::Group>, Error> {
-        self.read(words(["XINFO", "GROUPS", stream.as_str()]), parse::groups).await
     }
 }
 

@@ -1,14 +1,12 @@
 //! The dead-letter filter, and the paged search that applies it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::dead::{id, partition, text};
 use super::times::Cut;
 use super::{Access, Admin, Broker, PAGE, Scope, check, parse, words};
-use crate::command::Command;
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
@@ -268,7 +266,7 @@ impl Walk {
         let newest = words(["XREVRANGE", stream.as_str(), "+", "-", "COUNT", "1"]);
         let newest = broker.read(newest, parse::range).await?;
         let mut until = (!newest.is_empty()).then(|| newest.id(0));
-        let (mut after, now_ms) = (None, broker.read(Command::Time, parse::time).await?);
+        let (mut after, now_ms) = (None, broker.now_ms().await?);
         if let Some(since) = letters.since {
             after = Some(broker.last_before(&stream, since.on(now_ms), Cut::Filter).await?);
         }
@@ -299,9 +297,4 @@ pub(super) fn predecessor(id: StreamId) -> StreamId {
         (Some(ms), None) => StreamId { ms, seq: u64::MAX },
         (None, None) => StreamId::MIN,
     }
-}
-
-/// The id that stands in for a missing message id. See [`DeadLetter::id`](super::DeadLetter::id).
-pub(super) fn entry_id(entries: &Entries, at: usize) -> String {
-    format!("{}", entries.id(at))
 }

@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 
 use super::letters::predecessor;
 use super::{Access, Admin, Broker, DeadLetter, Scope, check, parse, words};
-use crate::command::Command;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::reply::StreamId;
@@ -81,7 +80,7 @@ impl Cursor {
         let (until, count) = (until.to_string(), PAGE.to_string());
         let page =
             broker.read(words(["XREVRANGE", stream.as_str(), &until, "-", "COUNT", &count]), parse::range).await?;
-        let now_ms = broker.read(Command::Time, parse::time).await?;
+        let now_ms = broker.now_ms().await?;
         let letters = (0..page.len()).map(|at| DeadLetter::read(&page, at, &broker.info.address, now_ms)).collect();
         Ok(Self { letters, until: (page.len() == PAGE).then(|| predecessor(page.id(PAGE - 1))) })
     }

@@ -4,11 +4,11 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::scope::refusal;
+use super::scope::is_denied;
 use super::{Broker, PAGE_BYTES, parse, word, words};
 use crate::driver::client::Error;
 use crate::key::Key;
-use crate::reply::{Entries, EntriesBuilder, ErrorClass, Reply, StreamId, View};
+use crate::reply::{Entries, EntriesBuilder, Reply, StreamId, View};
 use crate::script::Lua;
 
 /// The most entries counted on each side of a group's position.
@@ -74,7 +74,7 @@ impl Broker {
         args.extend(streams.iter().map(|(_, after)| word(exclusive(*after))));
         let keys: Vec<Key> = streams.iter().map(|(key, _)| key.clone()).collect();
         match self.read(Lua::Page.call(&keys, args), parse_ranges).await {
-            Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {}
+            Err(error) if is_denied(&error) => {}
             other => return other,
         }
         let (mut ranges, count) = (Vec::new(), count.min(UNSCRIPTED));
@@ -95,7 +95,7 @@ impl Broker {
         let args = [word(group.last), word(COUNTED), word(PAGE_BYTES)];
         let count = Lua::Lag.call(core::slice::from_ref(stream), args);
         let (least, most, first) = match self.read(count, parse_bounds).await {
-            Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {
+            Err(error) if is_denied(&error) => {
                 let Range { entries, more } = self.range(stream, group.last, StreamId::MAX, UNSCRIPTED).await?;
                 let least = entries.len() as u64;
                 (least, if more { length } else { least }, (least > 0).then(|| entries.id(0)))

@@ -6,16 +6,15 @@ use alloc::vec::Vec;
 
 use super::letters::predecessor;
 use super::parse::{self, Group};
-use super::scope::refusal;
+use super::scope::is_denied;
 use super::times::Cut;
 use super::{Access, Admin, Broker, PAGE, PAGE_BYTES, check, word, words};
-use crate::command::Command;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::name::is_name;
 use crate::op::Retention;
 use crate::position::Position;
-use crate::reply::{ErrorClass, Reply, StreamId, Writer};
+use crate::reply::{Reply, StreamId, Writer};
 use crate::script::Lua;
 use crate::topic::BadName;
 use crate::topic::retention::YOUNG_MS;
@@ -60,9 +59,9 @@ impl Admin {
     pub async fn preview_retain(&self, topic: &str, retention: Retention) -> Result<Discarded, Error> {
         check(topic)?;
         let count = |broker: Broker| async move {
-            let now_ms = broker.read(Command::Time, parse::time).await?;
+            let now_ms = broker.now_ms().await?;
             let mut sum = Discarded::default();
-            for partition in self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default() {
+            for partition in broker.partitions(topic).await? {
                 let mut stream = Stream::open(&broker, key::partition(topic, partition)).await?;
                 sum = sum.plus(stream.beyond(retention, now_ms).await?);
             }
@@ -84,13 +83,13 @@ impl Admin {
             return Err(Error::Name(BadName(group.into())));
         }
         let count = |broker: Broker| async move {
-            let now_ms = broker.read(Command::Time, parse::time).await?;
+            let now_ms = broker.now_ms().await?;
             let until = to.start(now_ms);
             let mut sum = Discarded::default();
             if until == StreamId::MIN {
                 return Ok(sum);
             }
-            for partition in self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default() {
+            for partition in broker.partitions(topic).await? {
                 let mut stream = Stream::open(&broker, key::partition(topic, partition)).await?;
                 stream.groups.retain(|its| its.name == group);
                 let last = broker.last_before(&stream.key, until.ms.saturating_add(1), Cut::Position).await?;
@@ -120,7 +119,7 @@ impl<'a> Stream<'a> {
         let length = broker.length(&key).await?;
         let groups = match length {
             0 => Vec::new(),
-            _ => broker.read(words(["XINFO", "GROUPS", key.as_str()]), parse::groups).await?,
+            _ => broker.groups(&key).await?,
         };
         Ok(Self { broker, key, length, groups, is_capped: false })
     }
@@ -217,7 +216,7 @@ impl Broker {
     async fn count_step(&self, stream: &Key, after: StreamId, until: StreamId, most: u64) -> Result<Step, Error> {
         let args = [word(format!("({after}")), word(until), word(most), word(PAGE_BYTES)];
         match self.read(Lua::CountEntries.call(core::slice::from_ref(stream), args), parse_step).await {
-            Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {
+            Err(error) if is_denied(&error) => {
                 let range = self.range(stream, after, until, usize::try_from(most).unwrap_or(PAGE)).await?;
                 Ok(Step { entries: range.entries.len() as u64, more: range.more, last: range.last() })
             }

@@ -6,7 +6,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Access, Admin, Broker, check, parse, words};
-use crate::command::Command;
 use crate::driver::client::{Client, Error};
 use crate::key::{self, Key};
 use crate::reply::Reply;
@@ -52,7 +51,7 @@ pub(in crate::driver) async fn read_schedule(client: &Client, key: &Key) -> Resu
     let read = |broker: Broker| async move {
         let ttl_ms = broker.read(words(["PTTL", key.as_str()]), |reply| parse::number(reply).or(Some(0))).await?;
         let record = broker.read(words(["HGETALL", key.as_str()]), |reply| Some(parse_record(reply, ttl_ms))).await?;
-        Ok((record, broker.read(Command::Time, parse::time).await?))
+        Ok((record, broker.now_ms().await?))
     };
     let all = client.admin().allow_partial().scope(Access::Read).await?.each(read).await?;
     let now_ms = all.iter().map(|(_, now_ms)| *now_ms).max().unwrap_or(u64::MAX);

@@ -36,13 +36,19 @@ impl Broker {
     pub(super) async fn cancel(self, topic: &str, messages: &[MessageId]) -> Result<u64, Error> {
         let mut cancelled = 0u64;
         for partition in self.partitions_with_scheduled(topic).await? {
-            let bucket = key::delay_bucket(topic, partition);
-            let keys = [bucket.items, bucket.bodies, bucket.index, key::endings(topic)];
-            for chunk in messages.chunks(super::PAGE) {
-                let mut args = alloc::vec![Arg::from(partition)];
-                args.extend(chunk.iter().map(|id| Arg::Text(format!("{id}").into())));
-                cancelled = cancelled.saturating_add(self.eval(Script::Cancel, &keys, args, parse::number).await?);
-            }
+            cancelled = cancelled.saturating_add(self.cancel_in(topic, partition, messages).await?);
+        }
+        Ok(cancelled)
+    }
+
+    pub(super) async fn cancel_in(&self, topic: &str, partition: u32, messages: &[MessageId]) -> Result<u64, Error> {
+        let bucket = key::delay_bucket(topic, partition);
+        let keys = [bucket.items, bucket.bodies, bucket.index, key::endings(topic)];
+        let mut cancelled = 0u64;
+        for chunk in messages.chunks(super::PAGE) {
+            let mut args = alloc::vec![Arg::from(partition)];
+            args.extend(chunk.iter().map(|id| Arg::Text(format!("{id}").into())));
+            cancelled = cancelled.saturating_add(self.eval(Script::Cancel, &keys, args, parse::number).await?);
         }
         Ok(cancelled)
     }

@@ -11,14 +11,12 @@ use bytes::Bytes;
 
 use super::scope::join_all;
 use super::{Access, Admin, Broker, PAGE, Scope, check, parse, words};
-use crate::command::{Arg, Command};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::id::BrokerId;
 use crate::key::{self, Key};
 use crate::name::MessageId;
 use crate::reply::{Reply, View, unpack_fields};
-use crate::script::Script;
 
 /// Members of a sorted set per reply.
 const MEMBERS: usize = 1_000;
@@ -190,7 +188,7 @@ impl ScheduledSelection {
 impl Broker {
     /// The `limit` earliest items, and the number of all items.
     async fn earliest_items(self, topic: &str, limit: usize) -> Result<(Vec<Item>, u64), Error> {
-        let now_ms = self.read(Command::Time, parse::time).await?;
+        let now_ms = self.now_ms().await?;
         let buckets = self.delay_buckets(topic).await?;
         let mut items: Vec<Item> = Vec::new();
         for (partition, earliest) in &buckets {
@@ -211,7 +209,7 @@ impl Broker {
 
     /// The items with these ids, and the number of all items.
     async fn find_items(self, topic: &str, ids: &[MessageId]) -> Result<(Vec<Item>, u64), Error> {
-        let now_ms = self.read(Command::Time, parse::time).await?;
+        let now_ms = self.now_ms().await?;
         let buckets = self.delay_buckets(topic).await?;
         let mut items = Vec::new();
         for (partition, _) in &buckets {
@@ -299,13 +297,7 @@ impl Broker {
         }
         let mut cancelled = 0u64;
         for (partition, ids) in by_partition {
-            let bucket = key::delay_bucket(topic, partition);
-            let keys = [bucket.items, bucket.bodies, bucket.index, key::endings(topic)];
-            for ids in ids.chunks(PAGE) {
-                let mut args = alloc::vec![Arg::from(partition)];
-                args.extend(ids.iter().map(|id| Arg::Text(id.to_string().into())));
-                cancelled = cancelled.saturating_add(self.eval(Script::Cancel, &keys, args, parse::number).await?);
-            }
+            cancelled = cancelled.saturating_add(self.cancel_in(topic, partition, &ids).await?);
         }
         Ok(cancelled)
     }

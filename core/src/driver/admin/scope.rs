@@ -303,3 +303,8 @@ pub(super) async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     .await;
     slots.into_iter().filter_map(|(_, output)| output).collect()
 }
+
+/// Whether the ACL forbids the command or one of its keys.
+pub(super) fn is_denied(error: &Error) -> bool {
+    refusal(error) == Some(ErrorClass::NoPerm)
+}

@@ -10,7 +10,6 @@ use super::dead::{headers, id};
 use super::scope::{cause, is_outage, join_all};
 use super::times::Cut;
 use super::{Access, Admin, Broker, PAGE, check, parse};
-use crate::command::Command;
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
@@ -164,7 +163,7 @@ impl Cursor {
     async fn read(&mut self, broker: &Broker, topic: &str, start: Start) -> Result<(), Error> {
         let partitions = self.last.len().max(broker.count(topic).await?.used() as usize);
         if self.last.is_empty() && start == Start::Now {
-            let since_ms = broker.read(Command::Time, parse::time).await?.saturating_sub(MET_WITHIN_MS);
+            let since_ms = broker.now_ms().await?.saturating_sub(MET_WITHIN_MS);
             let streams: Vec<Key> = (0..).take(partitions).map(|i| key::partition(topic, i)).collect();
             let starts = streams.iter().map(|stream| broker.last_before(stream, since_ms, Cut::Position));
             self.last = join_all(starts.collect()).await.into_iter().collect::<Result<_, _>>()?;
@@ -176,7 +175,7 @@ impl Cursor {
         let streams: Vec<(Key, StreamId)> = order.iter().map(|(i, last)| (key::partition(topic, *i), **last)).collect();
         let pages = broker.ranges(&streams, StreamId::MAX, PAGE).await?;
         let is_idle = pages.iter().all(|page| page.entries.is_empty());
-        let now_ms = if is_idle { 0 } else { broker.read(Command::Time, parse::time).await? };
+        let now_ms = if is_idle { 0 } else { broker.now_ms().await? };
         self.first = (self.first + pages.len()) % partitions;
         for ((partition, last), page) in order.into_iter().zip(pages) {
             *last = page.last().unwrap_or(*last);

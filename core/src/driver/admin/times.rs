@@ -1,12 +1,11 @@
 //! Converts between times and positions in a stream whose ids may be ahead of the clock. See [`stored`].
 
 use super::letters::predecessor;
-use super::scope::refusal;
+use super::scope::is_denied;
 use super::{Broker, parse, word};
-use crate::command::Command;
 use crate::driver::client::Error;
 use crate::key::Key;
-use crate::reply::{ErrorClass, Reply, StreamId, Writer};
+use crate::reply::{Reply, StreamId, Writer};
 use crate::script::Lua;
 use crate::topic::stored;
 
@@ -38,7 +37,7 @@ impl Broker {
         };
         let script = Lua::LastBefore.call(core::slice::from_ref(stream), [word(ms), word(purpose)]);
         let found = match self.read(script, |reply| Some(parse::id(reply.view()))).await {
-            Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => None,
+            Err(error) if is_denied(&error) => None,
             other => other?,
         };
         Ok(found.unwrap_or_else(|| predecessor(StreamId { ms, seq: 0 })))
@@ -55,11 +54,11 @@ impl Broker {
         let args = [word(first), word(last), word(EXAMINED), word(EXAMINED_BYTES)];
         let age = |reply: &Reply| Some(parse::number(reply));
         match self.read(Lua::Oldest.call(core::slice::from_ref(stream), args), age).await {
-            Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {}
+            Err(error) if is_denied(&error) => {}
             other => return other,
         }
         let entries = self.range(stream, predecessor(first), last, 1).await?.entries;
-        let now_ms = self.read(Command::Time, parse::time).await?;
+        let now_ms = self.now_ms().await?;
         Ok((!entries.is_empty()).then(|| now_ms.saturating_sub(stored::stored_ms(&entries, 0, writer, now_ms))))
     }
 }

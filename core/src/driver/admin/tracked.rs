@@ -16,8 +16,7 @@ pub use self::cancel::Cancellation;
 use self::life_cycle::{Evidence, Latest};
 use self::search::{Depth, Subject};
 use self::tracking::Tracking;
-use super::{Access, Admin, Broker, Scope, check, parse, words};
-use crate::command::Command;
+use super::{Access, Admin, Broker, Scope, check, words};
 use crate::driver::Group;
 use crate::driver::client::Error;
 use crate::driver::controls::Registration;
@@ -184,7 +183,7 @@ impl Broker {
     /// The members of a sorted set whose scores are expiry times, without those that have expired.
     pub(super) async fn expiring(&self, set: &Key) -> Result<Vec<(String, u64)>, Error> {
         let members = self.members(set, None, usize::MAX).await?;
-        let now_ms = if members.is_empty() { 0 } else { self.read(Command::Time, parse::time).await? };
+        let now_ms = if members.is_empty() { 0 } else { self.now_ms().await? };
         Ok(members.into_iter().map(|(name, score)| (name, score.ms())).filter(|(_, expiry)| *expiry > now_ms).collect())
     }
 

@@ -17,7 +17,7 @@ use tracing::Span;
 use super::Stopped;
 use super::verdict::{Reject, retry};
 use crate::driver::inbox;
-use crate::driver::message::{Completion, Decision, Mailbox, Message};
+use crate::driver::message::{Completion, Decision, Mailbox, Message, UNSTARTED};
 use crate::driver::settings::Controlled;
 use crate::driver::telemetry::Handling;
 use crate::id::{BrokerId, DeliveryId};
@@ -369,7 +369,7 @@ impl Job {
     /// Returns the message unprocessed, without counting an attempt. Another consumer can receive it immediately. In an
     /// ordered group, it keeps its position and is delivered again shortly.
     pub fn release(self) -> Receipt {
-        self.settle(Verdict::Release { started: false })
+        self.settle(UNSTARTED)
     }
 
     /// [Releases](Self::release) the message because this worker cannot handle any now, for example without its database.
@@ -402,11 +402,7 @@ impl Job {
         let in_runner = (mem::replace(&mut self.on_drop, OnDrop::Nothing) == OnDrop::Supervised)
             .then(|| Arc::clone(&self.origin.topic));
         let may_pause = matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Retry { .. }));
-        self.handling.finish(if let Decision::Verdict(verdict) = &decision {
-            verdict
-        } else {
-            &Verdict::Release { started: false }
-        });
+        self.handling.finish(if let Decision::Verdict(verdict) = &decision { verdict } else { &UNSTARTED });
         let delivery = self.delivery.delivery;
         let settle = |ticket| Message::Settle { delivery, decision, in_runner, ticket: Some(ticket) };
         let receipt = Receipt { ticket: self.origin.inbox.push_with_ticket(settle) };

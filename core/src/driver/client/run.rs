@@ -29,7 +29,7 @@ use super::job::{Job, Origin};
 use super::verdict::{IntoVerdict, overdue};
 use super::{Client, Error, Feed};
 use crate::driver::inbox::Receipt;
-use crate::driver::message::{Completion, Mailbox, Message};
+use crate::driver::message::{Completion, Mailbox, Message, UNSTARTED};
 use crate::driver::source::Source;
 use crate::id::DeliveryId;
 use crate::op::{Prefetch, Verdict};
@@ -345,7 +345,7 @@ impl<W, F> Run<W, F> {
     /// Releases the deliveries whose handlers have not started.
     fn release_waiting(&mut self) {
         let unstarted = self.waiting.drain(..).map(|delivery| delivery.delivery);
-        self.verdicts.extend(unstarted.map(|id| (id, Verdict::Release { started: false })));
+        self.verdicts.extend(unstarted.map(|id| (id, UNSTARTED)));
     }
 
     /// Releases waiting deliveries that were fenced, which an incomplete batch may still hold.
@@ -353,7 +353,7 @@ impl<W, F> Run<W, F> {
         for id in self.fenced.drain(..) {
             if let Some(at) = self.waiting.iter().position(|delivery| delivery.delivery == id) {
                 self.waiting.remove(at);
-                self.verdicts.push((id, Verdict::Release { started: false }));
+                self.verdicts.push((id, UNSTARTED));
             }
         }
     }
@@ -362,8 +362,7 @@ impl<W, F> Run<W, F> {
         for delivery in self.overdue.drain(..) {
             // The gate replaces the verdict of its own message, and the rest of a batch is not at fault.
             let is_interrupted = self.origin.is_interrupted(delivery);
-            let verdict =
-                if is_interrupted { Verdict::Release { started: false } } else { overdue(self.handler_timeout) };
+            let verdict = if is_interrupted { UNSTARTED } else { overdue(self.handler_timeout) };
             self.handlers.abort(delivery, &verdict, &mut self.verdicts);
         }
     }

@@ -12,15 +12,13 @@ use super::io::{GateTag, Io, Tag};
 use super::tracking::{self, BATCH, FinalRecords, REFRESH, Update};
 use super::waiting::Waiting;
 use crate::diagnostic::Diagnostic;
-use crate::driver::message::{Decision, Note, Queue};
+use crate::driver::message::{Decision, Note, Queue, UNSTARTED};
 use crate::id::{BrokerId, DeliveryId};
 use crate::op::Verdict;
 use crate::sync::Arc;
 use crate::time::Mono;
 use crate::topic::record::TrackedState::{Retrying, Running};
 use crate::topic::run::REPLAYED;
-
-pub(super) const UNSTARTED: Verdict = Verdict::Release { started: false };
 
 /// Why a handler is asked to stop. A cancellation takes precedence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

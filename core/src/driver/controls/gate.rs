@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use super::Source;
 use super::admission::{Admission, AllowanceId, Fate, Grants, Needs, Offer, Plan, RETRY};
-use super::admitted::{Admitted, UNSTARTED};
+use super::admitted::Admitted;
 use super::checks::{Checked, Checks};
 use super::io::{GateTag, Io, Tag};
 use super::missing_tenant::{self, MissingTenant};
@@ -20,7 +20,7 @@ use super::script::Response;
 use super::tracking::{self, FinalRecords, Screen, Update};
 use super::waiting::{Queued, Waiting, set_counted};
 use crate::diagnostic::Diagnostic;
-use crate::driver::message::Queue;
+use crate::driver::message::{Queue, UNSTARTED};
 use crate::engine::Engine;
 use crate::id::DeliveryId;
 use crate::name::fnv1a;

@@ -8,10 +8,9 @@ use alloc::vec::Vec;
 use super::Finding;
 use super::probes::within;
 use super::text::{Commands, count, duration, name, quoted};
-use crate::command::Command;
 use crate::diagnostic::Level;
 use crate::driver::admin::scope::join_all;
-use crate::driver::admin::{Admin, Broker, Snapshot, TopicKind, parse};
+use crate::driver::admin::{Admin, Broker, Snapshot, TopicKind};
 use crate::driver::client::Error;
 use crate::driver::controls::Registration;
 use crate::key;
@@ -50,7 +49,7 @@ pub(super) async fn check(
 
 async fn schedules(broker: &Broker) -> Result<Vec<(String, Schedule)>, Error> {
     let members = broker.members(&key::SCHEDULES.into(), None, usize::MAX).await?;
-    let now_ms = if members.is_empty() { 0 } else { broker.read(Command::Time, parse::time).await? };
+    let now_ms = if members.is_empty() { 0 } else { broker.now_ms().await? };
     let read = async |(member, seen_ms): (String, u64)| {
         let silent_ms = now_ms.saturating_sub(seen_ms);
         let next = if silent_ms >= SILENT_MS { broker.tick(&key::schedule(&member), "next").await? } else { None };

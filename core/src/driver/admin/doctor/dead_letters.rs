@@ -8,10 +8,10 @@ use alloc::vec::Vec;
 use super::Finding;
 use super::text::{self, Commands, count, duration};
 use crate::diagnostic::Level;
-use crate::driver::admin::scope::refusal;
+use crate::driver::admin::scope::is_denied;
 use crate::driver::admin::{Broker, PAGE_BYTES, Snapshot, TopicKind, TopicSnapshot, parse, word, words};
 use crate::key;
-use crate::reply::{ErrorClass, Reply, View};
+use crate::reply::{Reply, View};
 use crate::script::Lua;
 use crate::topic::stored;
 
@@ -39,7 +39,7 @@ pub(super) async fn probe(broker: &Broker, topic: &str, now_ms: u64) -> Vec<Samp
         .read(Lua::DeadReasons.call(core::slice::from_ref(&stream), [word(SAMPLE), word(PAGE_BYTES)]), samples)
         .await
     {
-        Err(error) if refusal(&error) == Some(ErrorClass::NoPerm) => {
+        Err(error) if is_denied(&error) => {
             broker.read(words(["XREVRANGE", stream.as_str(), "+", "-", "COUNT", UNSCRIPTED_SAMPLE]), samples).await
         }
         other => other,

@@ -6,7 +6,6 @@ use core::cmp::Reverse;
 
 use super::Finding;
 use super::text::{Commands, count, duration};
-use crate::command::Command;
 use crate::diagnostic::Level;
 use crate::driver::admin::scope::join_all;
 use crate::driver::admin::{Broker, Snapshot, TopicKind, parse};
@@ -32,7 +31,7 @@ pub(super) async fn probe(broker: &Broker, snapshot: &Snapshot) -> Option<Ahead>
     let streams = streams(broker, snapshot);
     let reads = streams.chunks(STREAMS_PER_SCRIPT).map(|keys| broker.eval(Script::Tail, keys, Vec::new(), parse::ids));
     let ids: Vec<_> = join_all(reads.collect()).await.into_iter().collect::<Result<_, _>>().ok()?;
-    let now_ms = broker.read(Command::Time, parse::time).await.ok()?;
+    let now_ms = broker.now_ms().await.ok()?;
     let ahead: Vec<_> = ids.into_iter().flatten().zip(streams).filter(|(id, _)| is_ahead(id.ms, now_ms)).collect();
     let streams = ahead.len() as u64;
     let (id, furthest) = ahead.into_iter().max_by_key(|(id, _)| *id)?;

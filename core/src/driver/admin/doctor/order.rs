@@ -61,7 +61,7 @@ async fn probe<'a>(
     if all.iter().all(|kinds| kinds.others.is_empty()) {
         return Ok(all);
     }
-    let listed = broker.connections_with_age().await?.into_iter().flatten();
+    let listed = broker.connections().await?.into_iter().flatten();
     let connections: BTreeMap<String, _> = listed.map(|(name, idle_s, age_s)| (name, (idle_s, age_s))).collect();
     for (kinds, (topic, group)) in all.iter_mut().zip(groups) {
         let process = |consumer: &str| connections.get(&format!("flota.{}", consumer.rsplit_once('.')?.0));

@@ -64,8 +64,8 @@ impl Inventory {
         let mut topics = topics(broker, &streams, &sets).await?;
         // The server lists the connection of a consumer whose machine has vanished until its keepalive fails.
         let mut connections = broker.connections().await?;
-        connections.iter_mut().for_each(|all| all.retain(|(_, idle_s)| *idle_s <= SILENT_MS / 1_000));
-        for (name, _) in connections.iter().flatten() {
+        connections.iter_mut().for_each(|all| all.retain(|(_, idle_s, _)| *idle_s <= SILENT_MS / 1_000));
+        for (name, ..) in connections.iter().flatten() {
             if let Some((_, topic, group)) = parse_reader_name(name)
                 && let Some(topic) = topics.get_mut(topic)
             {

@@ -361,7 +361,7 @@ impl Broker {
         if self.read(words(["EXISTS", stream.as_str()]), parse::number).await? == 0 {
             return Ok(false);
         }
-        for group in self.read(words(["XINFO", "GROUPS", stream.as_str()]), parse::groups).await? {
+        for group in self.groups(&stream).await? {
             if self.is_consumed(&stream, &group.name).await? {
                 return Ok(true);
             }

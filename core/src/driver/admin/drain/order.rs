@@ -16,7 +16,7 @@ use super::container::entries;
 use super::item::Item;
 use super::targets::{Target, Targets};
 use super::{Broker, Drain};
-use crate::driver::admin::{PAGE, parse, word, words};
+use crate::driver::admin::{PAGE, parse, word};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::mutant::Mutant;
@@ -107,7 +107,7 @@ struct Entry {
 impl Stream<'_> {
     async fn restore_order(&self, appended: Appended) -> Result<(), Error> {
         self.lock(LOCK_MS).await?;
-        let groups = self.target.read(words(["XINFO", "GROUPS", self.key.as_str()]), parse::groups).await?;
+        let groups = self.target.groups(self.key).await?;
         let mut work = Vec::from([(appended, groups.iter().map(|group| group.last).min().unwrap_or(StreamId::MIN))]);
         while let Some((appended, after)) = work.pop() {
             let (newer, end) = self.find_newer(&appended, after).await?;

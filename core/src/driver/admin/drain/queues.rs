@@ -12,11 +12,10 @@ use super::inventory::Probe;
 use super::{Broker, Left, LeftKind, SOON_MS};
 use crate::driver::admin::PAGE;
 use crate::driver::admin::queues::Lies;
-use crate::driver::admin::scope::refusal;
+use crate::driver::admin::scope::is_denied;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::list::{Holds, ListSpec, PREFIX, parse_list};
-use crate::reply::ErrorClass;
 use crate::script::Lua;
 
 /// The list queues of a broker.
@@ -123,14 +122,14 @@ impl Queues {
     }
 
     /// Detects consumers by their connection names or, where `CLIENT LIST` is denied, by their leases.
-    pub(super) fn find_consumers(&mut self, connections: Option<&[(String, u32)]>, now_ms: u64) {
+    pub(super) fn find_consumers(&mut self, connections: Option<&[(String, u32, u32)]>, now_ms: u64) {
         let Some(connections) = connections else {
             for queue in self.found.values_mut() {
                 queue.has_consumer = queue.leases.iter().any(|(_, deadline_ms)| *deadline_ms > now_ms);
             }
             return;
         };
-        for (name, _) in connections {
+        for (name, ..) in connections {
             if let Some(queue) = name.rsplit_once(":reader:").and_then(|(key, _)| self.found.get_mut(key)) {
                 queue.has_consumer = true;
             }
@@ -165,10 +164,6 @@ impl Queues {
 async fn probe(broker: &Broker, candidates: &[Candidate<'_>]) -> Result<Vec<Probe>, Error> {
     let keys: Vec<[Key; 1]> = candidates.iter().map(|candidate| [candidate.key.into()]).collect();
     broker.probe(Lua::ProbeQueues, &keys).await
-}
-
-fn is_denied(error: &Error) -> bool {
-    refusal(error) == Some(ErrorClass::NoPerm)
 }
 
 fn name_under<'a>(prefix: &str, queue: &'a str) -> Option<&'a str> {

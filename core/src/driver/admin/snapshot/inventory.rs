@@ -9,7 +9,6 @@ use crate::driver::admin::queues::QueueKeys;
 use crate::driver::admin::scope::unless_refused;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
-use crate::name::is_name;
 use crate::topic::MAX_PARTITIONS;
 
 /// The result of scanning a broker.
@@ -78,12 +77,8 @@ impl TopicKeys {
         }
         let forbidden = broker.forbidden_streams(streams).await?;
         topics.retain(|name, _| !forbidden.contains(name));
-        let prefix = key::delay_index("");
-        for index in broker.keys(key::delay_index("*").as_str(), "zset").await? {
-            // Bucket keys share the prefix, but their remainder contains a colon and so is not a valid name.
-            if let Some(topic) = index.strip_prefix(prefix.as_str()).filter(|name| is_name(name)) {
-                topics.entry(topic.into()).or_insert_with(scanned);
-            }
+        for topic in broker.topics_with_scheduled(None).await? {
+            topics.entry(topic).or_insert_with(scanned);
         }
         Ok(topics)
     }

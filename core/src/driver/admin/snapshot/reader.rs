@@ -41,7 +41,7 @@ pub(in crate::driver::admin) struct Reader {
 
 impl Reader {
     pub(super) async fn new(broker: Broker) -> Result<Self, Error> {
-        let now_ms = broker.read(Command::Time, parse::time).await?;
+        let now_ms = broker.now_ms().await?;
         Ok(Self::at(broker, now_ms))
     }
 
@@ -80,7 +80,7 @@ impl Reader {
         if let Some(known) = self.connections.lock().clone() {
             return Ok(known);
         }
-        let mut listed = self.broker.connections_with_age().await?.unwrap_or_else(|| {
+        let mut listed = self.broker.connections().await?.unwrap_or_else(|| {
             self.denied.lock().insert("CLIENT LIST".into());
             Vec::new()
         });

@@ -6,9 +6,8 @@ use core::time::Duration;
 
 use super::model::{BrokerSnapshot, BrokerState, Counts};
 use super::reader::Reader;
-use crate::command::Command;
 use crate::config::Endpoint;
-use crate::driver::admin::{Broker, parse, words};
+use crate::driver::admin::{Broker, words};
 use crate::driver::client::{BrokerInfo, Error};
 use crate::id::{BrokerId, Id};
 use crate::key;
@@ -85,7 +84,7 @@ impl BrokerSnapshot {
         let client = &broker.admin.client;
         let (mut before, mut broker_ms) = (client.now().await?, 0);
         for _ in 0..3 {
-            broker_ms = broker.read(Command::Time, parse::time).await?;
+            broker_ms = broker.now_ms().await?;
             let after = client.now().await?;
             let latency = after.mono.since(before.mono);
             if latency < self.latency.unwrap_or(Duration::MAX) {

@@ -182,7 +182,7 @@ impl<'a> TopicReader<'a> {
     }
 
     async fn stream(self, key: Key) -> Result<Option<Stream>, Error> {
-        let groups = self.broker.read(words(["XINFO", "GROUPS", key.as_str()]), parse::groups).await;
+        let groups = self.broker.groups(&key).await;
         let Some(groups) = unless_missing(groups)? else { return Ok(None) };
         Ok(Some(Stream { length: self.broker.length(&key).await?, key, groups }))
     }

@@ -12,7 +12,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use smallvec::SmallVec;
 
 use crate::driver::client::verdict::{IntoVerdict, panicked};
-use crate::driver::message::Mailbox;
+use crate::driver::message::{Mailbox, UNSTARTED};
 use crate::driver::ready::ReadySet;
 use crate::driver::telemetry::Handling;
 use crate::id::DeliveryId;
@@ -78,7 +78,7 @@ impl<F> Handlers<F> {
     /// The message of a handler that obeys uses no attempt.
     pub(super) fn ask_all_to_stop(&self) {
         let Some(cancel) = self.cancel else { return };
-        self.each().for_each(|(handler, _)| cancel(handler, Verdict::Release { started: false }));
+        self.each().for_each(|(handler, _)| cancel(handler, UNSTARTED));
     }
 
     /// Lets the handlers send their own verdicts. Returns `false` if they cannot.

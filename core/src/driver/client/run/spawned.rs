@@ -16,15 +16,13 @@ use super::{Each, Run};
 use crate::driver::client::group::Plan;
 use crate::driver::client::job::Job;
 use crate::driver::client::verdict::{IntoVerdict, panicked};
-use crate::driver::message::{Mailbox, Message};
+use crate::driver::message::{Mailbox, Message, UNSTARTED};
 use crate::driver::wakers::{park, refresh, wake, wake_unlocked};
 use crate::id::DeliveryId;
 use crate::op::Verdict;
 use crate::sync::{Arc, Mutex};
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-const UNSTARTED: Verdict = Verdict::Release { started: false };
 
 /// Returns a runner that passes each handler to `spawn`.
 pub(in crate::driver) fn on_tasks<S, H, F>(

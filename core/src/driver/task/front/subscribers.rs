@@ -7,18 +7,16 @@ use core::time::Duration;
 use super::Front;
 use super::closing::Closing;
 use crate::driver::inbox::Ticket;
-use crate::driver::message::{Completion, Decision, Note, Queue};
+use crate::driver::message::{Completion, Decision, Note, Queue, UNSTARTED};
 use crate::driver::settings::Controlled;
 use crate::driver::source::Source;
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};
 use crate::mutant::Mutant;
-use crate::op::{Order, Prefetch, RejectReason, Verdict};
+use crate::op::{Order, Prefetch, RejectReason};
 use crate::output::Delivery;
 use crate::sync::Arc;
 use crate::time::{Mono, Now};
-
-pub(super) const UNSTARTED: Verdict = Verdict::Release { started: false };
 
 pub(super) struct Subscriber {
     /// The description of the topic, list or service, for diagnostics.

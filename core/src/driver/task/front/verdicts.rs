@@ -5,10 +5,9 @@ use alloc::vec::Vec;
 
 use super::Front;
 use super::receipts::{Awaited, Target};
-use super::subscribers::UNSTARTED;
 use crate::diagnostic::Diagnostic;
 use crate::driver::inbox::Ticket;
-use crate::driver::message::{Completion, Decision};
+use crate::driver::message::{Completion, Decision, UNSTARTED};
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};
 use crate::machine::consumer::JobName;

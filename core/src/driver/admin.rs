@@ -165,7 +165,6 @@ impl Broker {
         // Other clients may use partitions that the topic's meta key does not count, so try every number.
         let streams: Vec<Key> = (0..MAX_PARTITIONS).map(|number| key::partition(topic, number)).collect();
         let found = self.existing(&streams, "stream").await?;
-        self.topics_with_scheduled(Some(topic)).await?;
         Ok(found.iter().filter_map(|key| Some(key::parse_partition(key)?.1)).collect())
     }
 

@@ -38,19 +38,6 @@ impl Broker {
         }
     }
 
-    /// The key that `key` builds from `name` if it has the type `kind`, or for `None` all such keys. Only `None` scans.
-    pub(super) async fn named(
-        &self,
-        name: Option<&str>,
-        key: fn(&str) -> Key,
-        kind: &str,
-    ) -> Result<BTreeSet<String>, Error> {
-        match name {
-            Some(name) => self.existing(&[key(name)], kind).await,
-            None => self.keys(key("*").as_str(), kind).await,
-        }
-    }
-
     /// The keys of type `kind` that match `pattern`. This visits every key of the broker.
     pub(super) async fn keys(&self, pattern: &str, kind: &str) -> Result<BTreeSet<String>, Error> {
         let (mut found, mut scan) = (BTreeSet::new(), Scan::new(pattern, Some(kind)));

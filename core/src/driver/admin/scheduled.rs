@@ -1,15 +1,13 @@
 //! Finding and cancelling scheduled messages.
 
-use alloc::collections::BTreeSet;
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Access, Admin, Broker, check, parse, words};
 use crate::command::Arg;
 use crate::driver::client::Error;
 use crate::key;
-use crate::name::{MessageId, is_name};
+use crate::name::MessageId;
 use crate::script::Script;
 
 impl Admin {
@@ -56,14 +54,5 @@ impl Broker {
     pub(super) async fn partitions_with_scheduled(&self, topic: &str) -> Result<Vec<u32>, Error> {
         let index = key::delay_index(topic);
         self.read(words(["ZRANGE", index.as_str(), "0", "-1"]), parse::partitions).await
-    }
-
-    /// The topics with scheduled messages on this broker, including those that have no stream here.
-    pub(super) async fn topics_with_scheduled(&self, topic: Option<&str>) -> Result<BTreeSet<String>, Error> {
-        let keys = self.named(topic, key::delay_index, "zset").await?;
-        let prefix = key::delay_index("");
-        let names = keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str()));
-        // Bucket keys share the prefix, but their remainder contains a colon and so is not a valid name.
-        Ok(names.filter(|name| is_name(name)).map(String::from).collect())
     }
 }

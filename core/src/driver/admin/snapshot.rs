@@ -71,7 +71,7 @@ impl Admin {
         topic.map_or(Ok(()), check)?;
         let read = |reader: Reader| async move {
             let keys = match topic {
-                Some(name) => [(name.into(), TopicKeys::of(reader.broker(), name).await?)].into(),
+                Some(name) => [(name.into(), TopicKeys::with(reader.broker().partitions(name).await?))].into(),
                 None => TopicKeys::scan(reader.broker()).await?,
             };
             reader.topics(&keys).await
@@ -87,7 +87,11 @@ impl Admin {
     pub async fn channel_snapshots(&self, channel: Option<&str>) -> Result<Vec<TopicSnapshot>, Error> {
         channel.map_or(Ok(()), check)?;
         let read = |reader: Reader| async move {
-            reader.channels(&reader.broker().named(channel, key::broadcast, "stream").await?).await
+            let streams = match channel {
+                Some(name) => reader.broker().existing(&[key::broadcast(name)], "stream").await?,
+                None => reader.broker().keys(key::broadcast("*").as_str(), "stream").await?,
+            };
+            reader.channels(&streams).await
         };
         self.merged(read).await
     }

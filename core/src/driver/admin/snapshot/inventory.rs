@@ -2,14 +2,13 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use crate::driver::admin::Broker;
 use crate::driver::admin::queues::QueueKeys;
 use crate::driver::admin::scope::unless_refused;
 use crate::driver::client::Error;
-use crate::key::{self, Key};
-use crate::topic::MAX_PARTITIONS;
+use crate::key::{self};
+use crate::name::is_name;
 
 /// The result of scanning a broker.
 #[derive(Debug, Default)]
@@ -44,14 +43,6 @@ impl Inventory {
 }
 
 impl TopicKeys {
-    /// Looks up one topic without a scan.
-    pub(super) async fn of(broker: &Broker, topic: &str) -> Result<Self, Error> {
-        // Other clients may use partitions that the topic's meta key does not count, so try every number.
-        let streams: Vec<Key> = (0..MAX_PARTITIONS).map(|number| key::partition(topic, number)).collect();
-        let found = broker.existing(&streams, "stream").await?;
-        Ok(Self::with(found.iter().filter_map(|key| Some(key::parse_partition(key)?.1)).collect()))
-    }
-
     pub(super) fn with(partitions: BTreeSet<u32>) -> Self {
         Self { partitions, retry_streams: None }
     }
@@ -77,8 +68,12 @@ impl TopicKeys {
         }
         let forbidden = broker.forbidden_streams(streams).await?;
         topics.retain(|name, _| !forbidden.contains(name));
-        for topic in broker.topics_with_scheduled(None).await? {
-            topics.entry(topic).or_insert_with(scanned);
+        let prefix = key::delay_index("");
+        for index in broker.keys(key::delay_index("*").as_str(), "zset").await? {
+            // Bucket keys share the prefix, but their remainder contains a colon and so is not a valid name.
+            if let Some(topic) = index.strip_prefix(prefix.as_str()).filter(|name| is_name(name)) {
+                topics.entry(topic.into()).or_insert_with(scanned);
+            }
         }
         Ok(topics)
     }

@@ -1,21 +1,17 @@
 //! Reports verdicts that a broker did not apply, if the application does not await their receipts.
 
 use alloc::format;
-use core::time::Duration;
 
 use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
 use crate::effect::Cx;
-use crate::time::Mono;
-
-/// The shortest time between two warnings.
-const PERIOD: Duration = Duration::from_secs(10);
+use crate::session::WarningLimit;
 
 /// One subscription's verdicts on one broker that had no effect and are not reported yet.
 #[derive(Debug, Default)]
 pub(crate) struct Ignored {
     count: u64,
-    next_warning: Mono,
+    warnings: WarningLimit<10>,
 }
 
 impl Ignored {
@@ -26,14 +22,14 @@ impl Ignored {
     /// Warns about the verdicts on messages of `source`, unless there are none or the last warning is recent.
     #[inline]
     pub(crate) fn report(&mut self, source: &str, broker: &Endpoint, cx: &mut Cx<'_>) {
-        if self.count > 0 && cx.now.mono >= self.next_warning {
+        if self.count > 0 && self.warnings.admit(cx.now.mono) {
             self.warn(source, broker, cx);
         }
     }
 
     #[cold]
     fn warn(&mut self, source: &str, broker: &Endpoint, cx: &mut Cx<'_>) {
-        let count = core::mem::replace(self, Self { count: 0, next_warning: cx.now.mono + PERIOD }).count;
+        let count = core::mem::take(&mut self.count);
         let message = format!(
             "{count} verdict(s) on messages of {source:?} had no effect: they were already settled, or another consumer \
              or a drain had taken them over"

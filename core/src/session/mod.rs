@@ -16,6 +16,7 @@ mod subscriptions;
 mod tally;
 mod throttle;
 mod trim;
+mod warning_limit;
 mod window;
 
 pub(crate) use agenda::Agenda;
@@ -35,4 +36,5 @@ pub(crate) use tally::Holdings;
 pub(crate) use tally::{Counted, Tally};
 pub(crate) use throttle::Throttle;
 pub(crate) use trim::report_trim;
+pub(crate) use warning_limit::WarningLimit;
 pub(crate) use window::Window;

@@ -2,7 +2,6 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::admission::CallTag;
 use super::pair::RecordBrokers;
@@ -13,10 +12,8 @@ use crate::diagnostic::Diagnostic;
 use crate::driver::inbox::Ticket;
 use crate::engine::Engine;
 use crate::id::{BrokerId, DeliveryId, SubId};
-use crate::time::{Mono, Now};
-
-/// The shortest time between two warnings with one code.
-const WARNING_PAUSE: Duration = Duration::from_secs(60);
+use crate::session::WarningLimit;
+use crate::time::Now;
 
 /// The sender of a script.
 pub(super) enum Tag {
@@ -51,7 +48,7 @@ pub(super) enum GateTag {
 #[derive(Default)]
 pub(super) struct Reports {
     queued: Vec<Diagnostic>,
-    quiet_until: BTreeMap<&'static str, Mono>,
+    by_code: BTreeMap<&'static str, WarningLimit<60>>,
 }
 
 impl Reports {
@@ -81,9 +78,7 @@ impl Io<'_> {
 
     /// Reports a warning, unless one with its code was reported lately.
     pub(super) fn warn(&mut self, warning: Diagnostic) {
-        let quiet_until = self.reports.quiet_until.entry(warning.code()).or_insert(Mono(0));
-        if *quiet_until <= self.now.mono {
-            *quiet_until = self.now.mono + WARNING_PAUSE;
+        if self.reports.by_code.entry(warning.code()).or_default().admit(self.now.mono) {
             self.report(warning);
         }
     }

@@ -22,8 +22,8 @@ use crate::output::{Event, Warning};
 use crate::reply::Reply;
 use crate::rng::{Purpose, Rng, Seed};
 use crate::session::{
-    Agenda, Contact, Counted, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Tally, Throttle, Window,
-    deliveries_of,
+    Agenda, Contact, Counted, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Tally, Throttle, WarningLimit,
+    Window, deliveries_of,
 };
 use crate::time::Mono;
 
@@ -52,8 +52,7 @@ pub(super) struct Server {
     pub(super) stop: Option<Stop>,
     /// Spreads the periodic commands of the service's servers over time.
     pub(super) phases: Rng,
-    /// The time of the last warning about an invalid request.
-    warned: Option<Mono>,
+    invalid_request_warnings: WarningLimit<10>,
     tally: Tally,
 }
 
@@ -82,9 +81,6 @@ pub(super) struct Held {
     /// A handler has started on the request.
     started: bool,
 }
-
-/// The shortest interval between warnings about one service's invalid requests.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Servers {
     /// This machine's part of the subscription and delivery id space.
@@ -420,7 +416,7 @@ impl Server {
             agenda: Agenda::new(cx.timers.register(Timer::Serve(id))),
             stop: None,
             phases,
-            warned: None,
+            invalid_request_warnings: WarningLimit::default(),
             tally: Tally::default(),
         }
     }
@@ -454,8 +450,7 @@ impl Server {
 
     /// Warns about an invalid request, at a limited rate.
     pub(super) fn warn(&mut self, what: String, cx: &mut Cx<'_>) {
-        if self.warned.is_none_or(|at| cx.now.mono.since(at) >= WARNING_INTERVAL) {
-            self.warned = Some(cx.now.mono);
+        if self.invalid_request_warnings.admit(cx.now.mono) {
             let service = self.spec.service.name().into();
             cx.event(Event::Warning(Warning::Request { service, what }.into()));
         }

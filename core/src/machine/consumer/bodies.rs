@@ -8,7 +8,6 @@
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::{String, ToString};
-use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -26,8 +25,6 @@ use crate::script::Lua;
 
 /// The most entries in one script.
 const PAGE: usize = 200;
-/// The shortest time between two warnings about unreadable bodies.
-const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// The streams and ids of the entries that the outstanding read has taken and not yet delivered.
 #[derive(Debug, Default)]
@@ -90,8 +87,7 @@ impl Consumer {
     #[cold]
     pub(super) fn reject_unreadable(&mut self, id: DeliveryId, why: String, all: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(held) = all.remove(id) else { return };
-        if self.next_body_warning <= cx.now.mono {
-            self.next_body_warning = cx.now.mono + WARNING_PAUSE;
+        if self.unreadable_body_warnings.admit(cx.now.mono) {
             let (topic, group) = (self.spec.topic.name(), &self.spec.group);
             let message = format!("group {group} of {topic} dead-letters entry {}: {why}", held.entry);
             let broker = self.readers.get(held.reader).map(|reader| reader.session.endpoint().clone());

@@ -44,6 +44,7 @@ use crate::op::Verdict;
 use crate::output::Delivery;
 use crate::reply::Reply;
 use crate::script::Script;
+use crate::session::WarningLimit;
 use crate::time::Mono;
 use crate::topic::expires::has_expired;
 
@@ -51,8 +52,6 @@ use crate::topic::expires::has_expired;
 const BATCH_IDS: usize = 500;
 /// The script's answer for an id that a full broker could not record.
 const NOT_RECORDED: i64 = -2;
-/// The shortest time between two warnings about unrecorded ids.
-const WARNING_PAUSE: Duration = Duration::from_secs(300);
 
 /// One subscription's deduplication state.
 #[derive(Debug, Default)]
@@ -71,8 +70,7 @@ pub(super) struct Dedupe {
     delivered: BTreeMap<DeliveryId, StoredCopy>,
     /// Updates for the record brokers: the copy, the record's time to live, and whether the message has been handled.
     to_record: Vec<(StoredCopy, Duration, bool)>,
-    /// The earliest time for another `dedupe_degraded` warning.
-    next_warning: Mono,
+    degraded_warnings: WarningLimit<300>,
 }
 
 /// The reader, the stream and a sequence number.
@@ -322,8 +320,9 @@ impl Consumer {
     }
 
     fn warn_not_recorded(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(dedupe) = self.dedupe.as_mut().filter(|dedupe| cx.now.mono >= dedupe.next_warning) else { return };
-        dedupe.next_warning = cx.now.mono + WARNING_PAUSE;
+        if !self.dedupe.as_mut().is_some_and(|dedupe| dedupe.degraded_warnings.admit(cx.now.mono)) {
+            return;
+        }
         let (topic, group) = (self.spec.topic.name(), &self.spec.group);
         let message = format!("no memory to record message ids: group {group} of {topic} may handle duplicates");
         let broker = self.readers.get(at).map(|reader| reader.session.endpoint().clone());

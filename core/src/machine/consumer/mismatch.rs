@@ -17,11 +17,10 @@ use crate::effect::{Cx, TopicTag};
 use crate::key;
 use crate::name::is_consumer_name;
 use crate::reply::Reply;
+use crate::session::WarningLimit;
 use crate::time::Mono;
 use crate::topic::lease::Token;
 
-/// The shortest time between two warnings of a subscription.
-const WARNING_PAUSE: Duration = Duration::from_secs(60);
 /// The shortest time between two queries of the lease, and before the first.
 const QUERY_PAUSE: Duration = Duration::from_secs(3);
 /// The allowed error in the estimate of the broker's clock.
@@ -36,7 +35,7 @@ pub(super) struct Mismatch {
     intrusions: BTreeMap<u16, Intrusions>,
     /// When the lease was last queried, and how many entries the reader had fetched by then.
     queried: (Mono, u64),
-    quiet_until: Mono,
+    warnings: WarningLimit<60>,
 }
 
 /// The activity of other consumers in one stream, under one lease.
@@ -103,9 +102,9 @@ impl Consumer {
     }
 
     fn report_mismatch(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let is_due = self.readers.iter().all(|reader| reader.mismatch.quiet_until <= cx.now.mono);
+        let is_due = self.readers.iter().all(|reader| reader.mismatch.warnings.is_due(cx.now.mono));
         let Some(reader) = self.readers.get_mut(at).filter(|_| is_due) else { return };
-        reader.mismatch.quiet_until = cx.now.mono + WARNING_PAUSE;
+        reader.mismatch.warnings.admit(cx.now.mono);
         let (topic, group) = (self.spec.topic.name(), &self.spec.group);
         let (one, other) = if reader.exclusive { ("this", "another") } else { ("another", "this one") };
         let message = format!(

@@ -72,7 +72,7 @@ use crate::op::{Mode, Order, RejectReason, Rejected, Stale, Sub, Verdict};
 use crate::output::Event;
 use crate::reply::{Reply, StreamId};
 use crate::rng::{Purpose, Rng, Seed};
-use crate::session::{Contact, Credit, InFlight, Running, Stop, Subscriptions, Tally};
+use crate::session::{Contact, Credit, InFlight, Running, Stop, Subscriptions, Tally, WarningLimit};
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 use crate::topic::partitions::Count;
@@ -133,8 +133,7 @@ struct Consumer {
     timers: Timers,
     /// `None` unless the subscription deduplicates messages.
     dedupe: Option<dedupe::Dedupe>,
-    /// The earliest time for another `body_unreadable` warning.
-    next_body_warning: Mono,
+    unreadable_body_warnings: WarningLimit<60>,
     tally: Tally,
 }
 
@@ -602,7 +601,7 @@ impl Consumer {
             tenancy: None,
             timers,
             dedupe,
-            next_body_warning: Mono(0),
+            unreadable_body_warnings: WarningLimit::default(),
             tally: Tally::default(),
         }
     }

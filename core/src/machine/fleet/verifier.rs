@@ -16,6 +16,7 @@ use crate::diagnostic::{SignatureFault, SignatureRefusals};
 use crate::effect::Cx;
 use crate::mutant::Mutant;
 use crate::output::NotAdmitted;
+use crate::session::WarningLimit;
 use crate::time::{Mono, Now};
 
 const WINDOW_US: u64 = SIGNATURE_WINDOW.as_secs() * 1_000_000;
@@ -23,8 +24,6 @@ const WINDOW_US: u64 = SIGNATURE_WINDOW.as_secs() * 1_000_000;
 const REMEMBER: Duration = SIGNATURE_WINDOW.saturating_mul(2);
 /// A copy that arrives this soon is normal: `down` is sent three times, and a datagram can take several routes.
 const COPIES_WITHIN: Duration = Duration::from_secs(2);
-/// The minimum time between two warnings about one fault.
-const WARN_EVERY: Duration = Duration::from_secs(60);
 /// The minimum number of addresses whose order is remembered, which leaves room for churn in a small fleet.
 const ADDRESSES_MIN: usize = 1_024;
 
@@ -36,8 +35,8 @@ pub(super) struct Verifier {
     /// The newest authentic time that `newest` has no entry for. It applies to every address without an entry.
     forgotten_us: u64,
     next_sweep: Mono,
-    /// One entry per fault, with the earliest time for its next warning.
-    refusals: Vec<(SignatureRefusals, Mono)>,
+    /// One entry per fault.
+    refusals: Vec<(SignatureRefusals, WarningLimit<60>)>,
 }
 
 #[derive(Clone, Copy)]
@@ -160,14 +159,15 @@ impl Verifier {
     }
 
     fn refuse(&mut self, refusal: SignatureRefusals, cx: &mut Cx<'_>) {
-        let next_warning = cx.now.mono + WARN_EVERY;
-        let Some((known, due)) = self.refusals.iter_mut().find(|(known, _)| known.fault() == refusal.fault()) else {
+        let Some((known, warnings)) = self.refusals.iter_mut().find(|(known, _)| known.fault() == refusal.fault())
+        else {
             cx.report(refusal.diagnostic());
-            return self.refusals.push((refusal, next_warning));
+            let mut warnings = WarningLimit::default();
+            warnings.admit(cx.now.mono);
+            return self.refusals.push((refusal, warnings));
         };
         known.add(refusal);
-        if *due <= cx.now.mono {
-            *due = next_warning;
+        if warnings.admit(cx.now.mono) {
             cx.report(known.diagnostic());
         }
     }

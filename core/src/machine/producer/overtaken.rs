@@ -4,22 +4,18 @@
 //! the price of a round trip per message.
 
 use alloc::collections::BTreeSet;
-use core::time::Duration;
 
 use super::Sending;
 use crate::diagnostic::Diagnostic;
 use crate::effect::Cx;
-use crate::time::Mono;
-
-/// The shortest time between two warnings.
-const WARNING_PAUSE: Duration = Duration::from_secs(10);
+use crate::session::WarningLimit;
 
 /// The keyed messages that were refused and are to be sent again.
 #[derive(Debug, Default)]
 pub(super) struct Overtaken {
     /// Their key hashes and positions in submission order.
     refused: BTreeSet<(u64, u64)>,
-    next_warning: Mono,
+    warnings: WarningLimit<10>,
 }
 
 impl Overtaken {
@@ -31,8 +27,7 @@ impl Overtaken {
         let Some(key) = sending.key_hash.filter(|_| !self.refused.is_empty()) else { return };
         self.refused.remove(&(key, sending.sequence));
         let is_ahead = is_stored && self.refused.range((key, 0)..(key, sending.sequence)).next().is_some();
-        if is_ahead && self.next_warning <= cx.now.mono {
-            self.next_warning = cx.now.mono + WARNING_PAUSE;
+        if is_ahead && self.warnings.admit(cx.now.mono) {
             let message = "a message was stored before an earlier one with the same key, which its broker had refused";
             let remedy = "keep the brokers from filling up; to keep the order even then, await each send or use strict placement";
             cx.report(Diagnostic::warning("sends_reordered", message).with_remedy(remedy));

@@ -13,6 +13,7 @@ use crate::id::{DeliveryId, SubId};
 use crate::machine::consumer::JobName;
 use crate::op::Verdict;
 use crate::options::Options;
+use crate::session::WarningLimit;
 use crate::sync::Arc;
 use crate::time::Mono;
 
@@ -20,8 +21,6 @@ use crate::time::Mono;
 const TIMEOUTS: u32 = 3;
 /// Added to a handler timeout, for the time between two handlers.
 const MARGIN: Duration = Duration::from_secs(5);
-/// The shortest time between two warnings about a subscription's timeouts.
-const WARNING_PAUSE: Duration = Duration::from_secs(60);
 const TIMEOUT_REMEDY: &str = "check the services that the handler calls, raise `handler_timeout`, or lower `concurrency` if \
     handlers wait for one another";
 
@@ -42,7 +41,7 @@ struct Watched {
     unattended: Option<(u32, Mono)>,
     /// The timeouts since the last warning, whether or not other handlers succeeded.
     unreported: u32,
-    next_warning: Mono,
+    warnings: WarningLimit<60>,
 }
 
 struct Timeouts {
@@ -64,7 +63,7 @@ impl HandlerWatch {
             limit,
             unattended: None,
             unreported: 0,
-            next_warning: Mono(0),
+            warnings: WarningLimit::default(),
         };
         self.subscriptions.insert(sub, watched);
     }
@@ -81,8 +80,7 @@ impl HandlerWatch {
         let timeouts = self.timeouts.entry(sub).or_insert(Timeouts { count: 0, last: now });
         *timeouts = Timeouts { count: timeouts.count.saturating_add(1), last: now };
         watched.unreported = watched.unreported.saturating_add(1);
-        (now >= watched.next_warning).then(|| {
-            watched.next_warning = now + WARNING_PAUSE;
+        watched.warnings.admit(now).then(|| {
             let (source, timeout) = (&watched.source, watched.limit.saturating_sub(MARGIN));
             let job = job.map(|name| format!(" ({name})")).unwrap_or_default();
             let message = match core::mem::take(&mut watched.unreported) {

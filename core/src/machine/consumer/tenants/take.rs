@@ -27,6 +27,7 @@ use crate::key;
 use crate::op::Order;
 use crate::reply::{Entries, EntriesBuilder, ErrorClass, Reply, StreamId, View};
 use crate::script::Lua;
+use crate::session::WarningLimit;
 use crate::time::Mono;
 
 /// Less credit than the first number is not divided among brokers. The second is the most entries in one take.
@@ -43,8 +44,6 @@ const CONFLICT_WAIT: Duration = Duration::from_millis(200);
 const OWN_WAIT: Duration = Duration::from_secs(2);
 /// The resolution of those returns, in microseconds, so that many tenants share one take.
 const TICK_US: u64 = 5_000;
-/// The shortest time between two warnings that a broker is too full to sort.
-const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// What one reader knows about the tenant queues on its broker.
 #[derive(Debug, Default)]
@@ -66,7 +65,7 @@ pub(in crate::machine::consumer) struct Takes {
     last_stream: u16,
     /// The virtual time of the broker's next turn. Each entry advances it by the inverse of the number of tenants there.
     turn: u64,
-    quiet_until: Mono,
+    unsorted_warnings: WarningLimit<60>,
 }
 
 impl Takes {
@@ -327,8 +326,10 @@ impl Consumer {
     }
 
     fn report_unsorted(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at).filter(|of| of.takes.quiet_until <= cx.now.mono) else { return };
-        reader.takes.quiet_until = cx.now.mono + WARNING_PAUSE;
+        let Some(reader) = self.readers.get_mut(at) else { return };
+        if !reader.takes.unsorted_warnings.admit(cx.now.mono) {
+            return;
+        }
         let (topic, group) = (self.spec.topic.name(), &self.spec.group);
         let message =
             format!("the broker is too full to sort the newest messages of {topic} by tenant for group {group}");

@@ -25,6 +25,7 @@ use crate::driver::wakers::race;
 use crate::key;
 use crate::mutant::Mutant;
 use crate::script::Lua;
+use crate::session::WarningLimit;
 use crate::topic::Message;
 use crate::topic::run::Run;
 
@@ -42,8 +43,6 @@ const CATCH_UP_DELAY: Duration = Duration::from_millis(500);
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest pause after it has failed to. The claim expires sooner, so that another scheduler can try.
 const BUILD_PAUSE: Duration = Duration::from_secs(15);
-/// The shortest time between two warnings about failures.
-const WARNING_PAUSE_MS: u64 = 60_000;
 
 /// Sends the ticks of `job` until `signal` completes.
 pub(super) async fn drive<F>(
@@ -91,7 +90,7 @@ struct Scheduler<'a> {
     has_news: bool,
     /// The pause after the application has failed to build a message.
     build_pause: Duration,
-    next_warning: u64,
+    warnings: WarningLimit<60>,
     /// Makes the client degraded until a tick has been sent, or none is due.
     failure: Option<Arc<Diagnostic>>,
 }
@@ -102,8 +101,9 @@ impl<'a> Scheduler<'a> {
         let now = wall(job.topic.client()).await?;
         job.report_start(now);
         let ticks = Ticks::new(&job.schedule, job.catch_up, now);
+        let warnings = WarningLimit::default();
         let mut scheduler =
-            Self { job, member, id: 0, ticks, has_news: false, build_pause: POLL, next_warning: 0, failure: None };
+            Self { job, member, id: 0, ticks, has_news: false, build_pause: POLL, warnings, failure: None };
         // The pair may have changed while no scheduler ran.
         let (records, broker_ms) = loop {
             match admin::read_schedule(scheduler.client(), &key::schedule(&scheduler.member)).await {
@@ -292,11 +292,10 @@ impl<'a> Scheduler<'a> {
     }
 
     async fn warn(&mut self, error: &impl fmt::Display) -> Result<(), Stopped> {
-        let now = wall(self.client()).await?;
+        let now = self.client().now().await?.mono;
         let message = format!("cannot run {}: {error}", self.job.title());
         let failure = Diagnostic::warning("recur_failed", message).with_remedy("the scheduler keeps trying");
-        if self.next_warning <= now {
-            self.next_warning = now + WARNING_PAUSE_MS;
+        if self.warnings.admit(now) {
             self.client().report(failure.clone());
         }
         let failure = Arc::new(failure);

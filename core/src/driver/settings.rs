@@ -18,7 +18,8 @@ use crate::machine::consumer::Tenancy;
 use crate::sync::{Arc, Mutex};
 
 /// The range of the time for which records are kept.
-const TRACKING: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(366 * 86_400)];
+const MIN_TRACKING: Duration = Duration::from_secs(1);
+const MAX_TRACKING: Duration = Duration::from_secs(366 * 86_400);
 /// A consumer takes the messages for this much time of a tenant's rate at once.
 const BURST: Duration = Duration::from_millis(50);
 
@@ -87,7 +88,7 @@ impl Settings {
     }
 
     pub(super) fn track(&mut self, keep: Duration) {
-        self.track = Some(keep.clamp(TRACKING[0], TRACKING[1]));
+        self.track = Some(keep.clamp(MIN_TRACKING, MAX_TRACKING));
     }
 
     pub(super) fn pool(&self) -> Option<&Pool> {

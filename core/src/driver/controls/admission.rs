@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 
 pub(super) use self::allowance::{AllowanceId, CallTag, Context, Output};
 use self::limits::{BoundId, Check, Limits};
-pub(super) use self::limits::{Grants, Needs, RETRY};
+pub(super) use self::limits::{Grants, Needs, retry_pause};
 use super::pair::RecordBrokers;
 use super::script::Response;
 use super::slots::{Slots, Turn};

@@ -19,7 +19,8 @@ use crate::time::Mono;
 use crate::topic::record::TrackedState::Running;
 
 /// The range of the time for which a token stays usable.
-const TOKEN_LIFE: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
+const MIN_TOKEN_LIFE: Duration = Duration::from_millis(100);
+const MAX_TOKEN_LIFE: Duration = Duration::from_secs(2);
 
 pub(super) struct Checks {
     source: Arc<Source>,
@@ -51,7 +52,7 @@ pub(super) struct Checked {
 impl Checks {
     pub(super) fn new(source: &Arc<Source>) -> Self {
         let intervals = source.settings.limits.iter().filter_map(Limit::per_second).map(|rate| rate.time_of(1));
-        let (token_life, least_life) = (TOKEN_LIFE[0], intervals.min().unwrap_or_default() / 10);
+        let (token_life, least_life) = (MIN_TOKEN_LIFE, intervals.min().unwrap_or_default() / 10);
         Self { source: Arc::clone(source), open: BTreeMap::new(), started: 0, token_life, least_life, fault: None }
     }
 
@@ -125,7 +126,7 @@ impl Checks {
         let age = tokens_at.map_or(Duration::ZERO, |at| now.since(at));
         let is_valid = !has_failed && age <= self.token_life.max(self.least_life);
         // Distant brokers always take long.
-        self.token_life = (age * 2).clamp(TOKEN_LIFE[0], TOKEN_LIFE[1]);
+        self.token_life = (age * 2).clamp(MIN_TOKEN_LIFE, MAX_TOKEN_LIFE);
         if is_valid { &mut out.passed } else { &mut out.failed }.extend(messages);
     }
 }

@@ -9,7 +9,7 @@ use core::mem;
 use core::time::Duration;
 
 use super::Source;
-use super::admission::{Admission, AllowanceId, Fate, Grants, Needs, Offer, Plan, RETRY};
+use super::admission::{Admission, AllowanceId, Fate, Grants, Needs, Offer, Plan, retry_pause};
 use super::admitted::Admitted;
 use super::checks::{Checked, Checks};
 use super::io::{GateTag, Io, Tag};
@@ -34,9 +34,10 @@ use crate::topic::record::TrackedState::Expired;
 const NEXT_READ: Duration = Duration::from_millis(20);
 /// The most time between the end of a snooze and the delivery.
 const SNOOZE_LAG: Duration = Duration::from_secs(2);
-/// After this wait, a message on a draining broker is snoozed, and for how long. A drain moves the retries that are not due
-/// within 5 s.
-const DRAIN: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(15)];
+/// After this wait, a message on a draining broker is snoozed.
+const DRAIN_WAIT: Duration = Duration::from_secs(5);
+/// The length of that snooze. A drain moves the retries that are not due within 5 s.
+const DRAIN_SNOOZE: Duration = Duration::from_secs(15);
 
 pub(super) struct Gate {
     source: Arc<Source>,
@@ -46,7 +47,8 @@ pub(super) struct Gate {
     /// How many of them have reserved a handler. They are the first.
     reserved: usize,
     /// The free handlers and the number of messages for the next offer.
-    offered: (usize, usize),
+    free_handlers: usize,
+    offered: usize,
     /// The expired messages, until the next pass.
     expired: Vec<Waiting>,
     /// The messages without an attempt left, until the next pass.
@@ -66,9 +68,11 @@ pub(super) struct Gate {
     /// When to look for waiting messages that hold up an operator.
     review_at: Option<Mono>,
     /// Whether the last message had waited on its broker, and until when more are therefore expected.
-    backlog: (bool, Mono),
+    has_backlog: bool,
+    expects_more_until: Mono,
     /// The application's prefetch settings, and those that the engine has.
-    prefetch: (Prefetch, Prefetch),
+    prefetch: Prefetch,
+    applied_prefetch: Prefetch,
     /// Tenants wait for their limits on the brokers.
     has_waits: bool,
     is_leaving: bool,
@@ -82,7 +86,8 @@ impl Gate {
             queued: Queued::new(&source),
             waiting: VecDeque::new(),
             reserved: 0,
-            offered: (0, 0),
+            free_handlers: 0,
+            offered: 0,
             expired: Vec::new(),
             exhausted: Vec::new(),
             screen: (has_rate && source.settings.track.is_some()).then(Screen::default),
@@ -94,8 +99,10 @@ impl Gate {
             closed_until: Mono(0),
             snoozed_until: Mono(0),
             review_at: None,
-            backlog: (false, Mono(0)),
-            prefetch: (prefetch, prefetch),
+            has_backlog: false,
+            expects_more_until: Mono(0),
+            prefetch,
+            applied_prefetch: prefetch,
             has_waits: false,
             is_leaving: false,
             source,
@@ -113,7 +120,7 @@ impl Gate {
     }
 
     pub(super) fn set_prefetch(&mut self, prefetch: Prefetch) {
-        self.prefetch.0 = prefetch;
+        self.prefetch = prefetch;
     }
 
     /// A hash of a message's tenant queue, which is the same in all workers.
@@ -129,7 +136,7 @@ impl Gate {
         if self.source.spec.has_no_attempt_for(delivery.attempt, delivery.deliveries) {
             return self.exhausted.push(delivery);
         }
-        self.backlog.0 = engine.had_waited(delivery.delivery);
+        self.has_backlog = engine.had_waited(delivery.delivery);
         self.missing_tenant.on_delivery(delivery.entry(), |per| per.value(&delivery).is_empty(), now);
         let has_expired = self.source.settings.track.is_some() && engine.has_expired(&delivery, now);
         let message = self.queued.on_delivery(delivery, needs, now);
@@ -193,7 +200,7 @@ impl Gate {
 
     fn on_checked(&mut self, checked: Checked, now: Mono) {
         if !checked.failed.is_empty() {
-            self.closed_until = now + RETRY[usize::from(self.checks.fault().is_some())];
+            self.closed_until = now + retry_pause(self.checks.fault().is_some());
             self.requeue(checked.failed);
         }
         if !checked.passed.is_empty() {
@@ -260,9 +267,9 @@ impl Gate {
         self.admitted.refresh(io);
         self.give_way(records, io);
         let demand = self.queue.demand(self.source.settings.pool.is_some()).saturating_sub(self.checks.len());
-        let handlers = if self.is_closed(io) { 0 } else { demand };
+        self.free_handlers = if self.is_closed(io) { 0 } else { demand };
         let mut count = 0;
-        while let Some(message) = self.waiting.get(count).filter(|_| count < handlers) {
+        while let Some(message) = self.waiting.get(count).filter(|_| count < self.free_handlers) {
             if message.since < now && io.engine.has_expired(&message.delivery, now) {
                 self.expired.extend(self.waiting.remove(count));
             } else {
@@ -273,13 +280,13 @@ impl Gate {
             let passed = if is_open() { screen.passed(&self.waiting, self.reserved, &self.source, io) } else { 0 };
             count = count.min(self.reserved + passed);
         }
-        self.offered = (handlers, count);
+        self.offered = count;
     }
 
     pub(super) fn offer(&self, now: Mono) -> Offer<impl Iterator<Item = &Needs>> {
-        let (free_handlers, count) = self.offered;
-        let messages = self.waiting.iter().take(count).map(|message| &message.needs);
-        let expects_more = count < self.waiting.len() || now < self.backlog.1;
+        let Self { free_handlers, offered, .. } = *self;
+        let messages = self.waiting.iter().take(offered).map(|message| &message.needs);
+        let expects_more = offered < self.waiting.len() || now < self.expects_more_until;
         Offer { sub: self.source.sub, free_handlers, running: self.running(), messages, expects_more }
     }
 
@@ -291,17 +298,17 @@ impl Gate {
         if self.waiting.is_empty() || self.source.spec.order != Order::None {
             return;
         }
-        self.review_at.get_or_insert(now + DRAIN[0]);
+        self.review_at.get_or_insert(now + DRAIN_WAIT);
         if io.engine.is_paused(self.source.sub) {
             self.release(|_| true, io);
         } else if is_due {
             let before = self.waiting.len();
             self.waiting.retain(|Waiting { delivery, since, .. }| {
-                let holds_up = *since + DRAIN[0] <= now && io.engine.is_on_draining_broker(delivery.delivery);
-                !holds_up || !records.snooze(&self.source, delivery, DRAIN[1], io)
+                let holds_up = *since + DRAIN_WAIT <= now && io.engine.is_on_draining_broker(delivery.delivery);
+                !holds_up || !records.snooze(&self.source, delivery, DRAIN_SNOOZE, io)
             });
             if self.waiting.len() < before {
-                self.snoozed_until = self.snoozed_until.max(now + DRAIN[1] + SNOOZE_LAG);
+                self.snoozed_until = self.snoozed_until.max(now + DRAIN_SNOOZE + SNOOZE_LAG);
             }
         }
     }
@@ -328,7 +335,7 @@ impl Gate {
         }
         let has_pool = self.source.settings.pool.is_some();
         if !self.cleared.is_empty() {
-            self.backlog.1 = if self.backlog.0 && has_pool { io.now.mono + NEXT_READ } else { Mono(0) };
+            self.expects_more_until = if self.has_backlog && has_pool { io.now.mono + NEXT_READ } else { Mono(0) };
         }
         self.exhausted.drain(..).for_each(|delivery| records.dead_letter(&self.source, &delivery, io));
         if !self.expired.is_empty() {
@@ -363,7 +370,7 @@ impl Gate {
         self.has_waits = may_wait && io.engine.has_waiting_tenants(self.source.sub);
         let is_holding = self.waiting.len() + self.checks.len() > 0 || self.has_waits;
         self.source.signals.set_holding(is_holding || io.now.mono < self.snoozed_until);
-        self.report_missing_tenant(self.has_waits || (self.backlog.0 && self.running() > 0), io.now.mono, io);
+        self.report_missing_tenant(self.has_waits || (self.has_backlog && self.running() > 0), io.now.mono, io);
         self.update_prefetch(self.running() + self.reserved, plan.ahead, io);
         self.waiting.len() > self.reserved
     }
@@ -371,14 +378,14 @@ impl Gate {
     /// Limits prefetch to `ahead` messages beyond the `running` ones, so that the backlog stays available to other workers.
     fn update_prefetch(&mut self, running: usize, ahead: usize, io: &mut Io<'_>) {
         let saturate = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        let mut prefetch = self.prefetch.0;
+        let mut prefetch = self.prefetch;
         if let Some((pool, _)) = &self.source.settings.pool {
             prefetch.handlers = prefetch.handlers.max(pool.size().saturating_mul(2));
         }
         if saturate(ahead) < prefetch.ahead {
             prefetch = prefetch.paced(saturate(running), saturate(ahead));
         }
-        if mem::replace(&mut self.prefetch.1, prefetch) != prefetch {
+        if mem::replace(&mut self.applied_prefetch, prefetch) != prefetch {
             let _ = io.engine.set_prefetch(io.now, self.source.sub, prefetch);
         }
     }
@@ -387,7 +394,7 @@ impl Gate {
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Mono> {
         let own = [
             Some(self.closed_until),
-            Some(self.backlog.1),
+            Some(self.expects_more_until),
             Some(self.snoozed_until),
             self.review_at,
             self.screen.as_ref().and_then(Screen::deadline),

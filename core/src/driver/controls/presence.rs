@@ -19,9 +19,11 @@ use crate::time::Mono;
 const LIFETIME: Duration = Duration::from_secs(30);
 const RENEWAL: Duration = Duration::from_secs(10);
 /// How often a group is marked as tracking, and how long the mark lives, which is far longer than its consumer.
-const TRACKING: [Duration; 2] = [Duration::from_secs(600), Duration::from_secs(30 * 86_400)];
+const TRACKING_RENEWAL: Duration = Duration::from_secs(600);
+const TRACKING_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
 /// The shortest period over which a group is judged to be throttled, and how long its mark lives.
-const THROTTLED: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(10)];
+const THROTTLED_PERIOD: Duration = Duration::from_secs(2);
+const THROTTLED_LIFETIME: Duration = Duration::from_secs(10);
 
 /// One member of [`key::CONTROLS`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,7 +73,7 @@ impl Throttling {
     fn update(&mut self, is_reached: bool, now: Mono) -> bool {
         let since = core::mem::replace(&mut self.reached_since, is_reached.then_some(now));
         since.into_iter().for_each(|since| self.reached_for += now.since(since));
-        self.began + THROTTLED[0] <= now
+        self.began + THROTTLED_PERIOD <= now
             && core::mem::take(&mut self.reached_for) * 5 >= now.since(core::mem::replace(&mut self.began, now))
     }
 }
@@ -118,8 +120,8 @@ impl Presence {
             && (*due <= io.now.mono || io.has_fleet_changed)
         {
             for broker in &self.brokers {
-                *due = io.now.mono + TRACKING[0];
-                let args = [word("on"), word(TRACKING[1].as_millis())];
+                *due = io.now.mono + TRACKING_RENEWAL;
+                let args = [word("on"), word(TRACKING_LIFETIME.as_millis())];
                 io.send(*broker, Lua::Expiring.call(core::slice::from_ref(key), args), Tag::None);
             }
         }
@@ -128,7 +130,7 @@ impl Presence {
     /// Marks the group while it is throttled. The surveys of views cause a pass often enough to renew the mark.
     pub(super) fn note_limit(&mut self, is_reached: bool, source: &Source, io: &mut Io<'_>) {
         if self.throttling.update(is_reached, io.now.mono) {
-            let args = [word(format!("{} {}", source.topic(), source.group())), word(THROTTLED[1].as_millis())];
+            let args = [word(format!("{} {}", source.topic(), source.group())), word(THROTTLED_LIFETIME.as_millis())];
             for broker in &self.brokers {
                 io.send(*broker, Lua::Expiring.call(&[key::THROTTLED.into()], args.clone()), Tag::None);
             }

@@ -15,7 +15,8 @@ use crate::op::OpError;
 use crate::topic::run::Run;
 
 /// The first and the longest pause between two lookups.
-const POLL: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(500)];
+const MIN_POLL: Duration = Duration::from_millis(20);
+const MAX_POLL: Duration = Duration::from_millis(500);
 
 impl Group {
     /// Polls the [status](Self::status) of a job until its state [is final](TrackedState::is_final) or `timeout` has passed,
@@ -56,7 +57,7 @@ impl Admin {
     }
 
     async fn poll_job(&self, job: Subject<'_>, wait: &mut Wait) -> Result<(), Error> {
-        let mut pause = POLL[0];
+        let mut pause = MIN_POLL;
         // The caller's timer ends the loop.
         loop {
             match async { self.scope(Access::Read).await?.latest(job).await }.await {
@@ -72,7 +73,7 @@ impl Admin {
                 Err(error) => return Err(error),
             }
             self.client.poll_pause(pause, if wait.status.is_partial { pause } else { Duration::MAX }).await?;
-            pause = (pause * 2).min(POLL[1]);
+            pause = (pause * 2).min(MAX_POLL);
         }
     }
 }

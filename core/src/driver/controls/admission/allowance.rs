@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::super::pair::RecordBrokers;
 use super::super::script::Response;
-use super::limits::{BoundId, RETRY};
+use super::limits::{BoundId, retry_pause};
 use super::permits::{Permit, Permits};
 use super::tokens::Tokens;
 use crate::command::Command;
@@ -326,7 +326,7 @@ impl Allowance {
             self.refused = queues[least.count..].iter().enumerate().map(|(at, queue)| (*queue, wait(at))).collect();
         } else {
             least = Grant::default();
-            shared.opens_at = cx.now + RETRY[usize::from(shared.fault.is_some())];
+            shared.opens_at = cx.now + retry_pause(shared.fault.is_some());
         }
         let wait = self.refused.first().filter(|_| self.id.tenant.is_none()).map(|(_, wait)| *wait);
         match &mut self.stock {

@@ -16,9 +16,6 @@ use crate::driver::settings::{Bound, Per};
 use crate::name::MessageId;
 use crate::time::Mono;
 
-/// The pause after a record broker has become unavailable, and after all have replied with errors.
-pub(in crate::driver::controls) const RETRY: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
-
 pub(super) type BoundId = u32;
 
 pub(super) struct Limits {
@@ -196,4 +193,9 @@ impl Limits {
         let allowances = self.bounds.values().flat_map(|used| used.allowances.values());
         allowances.flat_map(Allowance::deadlines).chain(self.bounds.values().map(|used| used.shared.opens_at()))
     }
+}
+
+/// The pause after a record broker has become unavailable, or after all have replied with errors.
+pub(in crate::driver::controls) fn retry_pause(is_refused: bool) -> Duration {
+    if is_refused { Duration::from_secs(1) } else { Duration::from_millis(50) }
 }

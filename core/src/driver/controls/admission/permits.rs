@@ -20,9 +20,11 @@ const RENEWAL: Duration = Duration::from_secs(1);
 /// How long permits are reused while another worker has none.
 const TURN: Duration = Duration::from_secs(1);
 /// How long an unused permit is kept for the next message, with and without such a worker.
-const LINGER: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(100)];
+const CONTENDED_LINGER: Duration = Duration::from_millis(5);
+const LINGER: Duration = Duration::from_millis(100);
 /// The range of pauses after a refusal.
-const POLL: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(150)];
+const MIN_POLL: Duration = Duration::from_millis(50);
+const MAX_POLL: Duration = Duration::from_millis(150);
 
 /// A permit that is in use until it is dropped.
 #[derive(Debug)]
@@ -111,7 +113,7 @@ impl Permits {
             self.renew_at = self.renew_at.min(cx.now + RENEWAL);
         }
         if pauses {
-            self.ask_at = cx.now + cx.rng.duration(POLL[0], POLL[1]);
+            self.ask_at = cx.now + cx.rng.duration(MIN_POLL, MAX_POLL);
         }
     }
 
@@ -143,7 +145,7 @@ impl Permits {
             Pressure::Exceeded => self.used(),
         };
         if self.held > kept && !is_asking {
-            (self.held, self.renew_at, self.ask_at) = (kept, cx.now, cx.now + cx.rng.duration(POLL[0], POLL[1]));
+            (self.held, self.renew_at, self.ask_at) = (kept, cx.now, cx.now + cx.rng.duration(MIN_POLL, MAX_POLL));
         }
         is_valid
     }
@@ -168,7 +170,7 @@ impl Permits {
     }
 
     fn linger_end(&self) -> Option<Mono> {
-        Some(self.unused_since? + LINGER[usize::from(self.pressure == Pressure::None)])
+        Some(self.unused_since? + if self.pressure == Pressure::None { LINGER } else { CONTENDED_LINGER })
     }
 
     /// The call with this `number`, which states the held permits and asks for one more for each of `queues`.

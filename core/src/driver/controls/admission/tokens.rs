@@ -17,13 +17,14 @@ use crate::script::Lua;
 use crate::time::Mono;
 
 /// How early the first and the second record broker grant a token. The difference absorbs the delay between the calls.
-const EARLY: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(100)];
+const FIRST_EARLY: Duration = Duration::from_millis(50);
+const SECOND_EARLY: Duration = Duration::from_millis(100);
 /// A worker returns for the tokens of this much time at once. Timers have a resolution of about a millisecond.
 const STEP: Duration = Duration::from_millis(5);
 /// The longest line of workers, whose places vanish with them.
 const LINE: Duration = Duration::from_secs(2);
 /// How long a token stays usable unless a message awaits it. A start is thus at most as late as it can be early.
-const SPARE_LIFE: Duration = EARLY[0];
+const SPARE_LIFE: Duration = FIRST_EARLY;
 
 pub(super) struct Tokens {
     rate: Rate,
@@ -89,7 +90,8 @@ impl Tokens {
     /// Asks the first or a later record broker for `spare` tokens, and for one for a message of each of `queues`.
     pub(super) fn call(&self, key: &Key, queues: &[u64], spare: usize, is_later: bool) -> Command {
         let places = if self.is_of_tenant { 0 } else { self.places(queues.len()) };
-        let [early, line] = [EARLY[usize::from(is_later)], LINE].map(|time| word(time.as_micros()));
+        let [early, line] =
+            [if is_later { SECOND_EARLY } else { FIRST_EARLY }, LINE].map(|time| word(time.as_micros()));
         let args = [self.interval(), word(queues.len()), early, word(places), line, word(spare)];
         Lua::Tokens.call(from_ref(key), args.into_iter().chain(queues.iter().filter(|_| self.is_of_tenant).map(word)))
     }

@@ -5,7 +5,8 @@ use core::time::Duration;
 use crate::time::Mono;
 
 /// The range of the pause before an early read. It doubles, so that a crowd of refused clients spares the identity provider.
-const PAUSE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(16);
 
 pub(super) struct Schedule {
     every: Duration,
@@ -18,7 +19,7 @@ impl Schedule {
     /// The first read is due at once.
     pub(super) fn new(every: Duration) -> Self {
         Self {
-            every: every.clamp(PAUSE[0], Duration::from_secs(86_400)),
+            every: every.clamp(MIN_PAUSE, Duration::from_secs(86_400)),
             pause: Duration::ZERO,
             last: Mono(0),
             next: Mono(0),
@@ -30,8 +31,8 @@ impl Schedule {
     }
 
     pub(super) fn on_read(&mut self, now: Mono) {
-        let is_repeated = now.since(self.last) < self.every.min(4 * PAUSE[1]);
-        self.pause = if is_repeated { (2 * self.pause).clamp(PAUSE[0], PAUSE[1]) } else { PAUSE[0] };
+        let is_repeated = now.since(self.last) < self.every.min(4 * MAX_PAUSE);
+        self.pause = if is_repeated { (2 * self.pause).clamp(MIN_PAUSE, MAX_PAUSE) } else { MIN_PAUSE };
         (self.last, self.next) = (now, now + self.every);
     }
 

@@ -34,7 +34,7 @@ mod pipeline;
 mod tests;
 
 use future::Phase;
-pub(crate) use future::{Receipt, Submit};
+pub(crate) use future::{Promise, Submit};
 use pipeline::Outlet;
 pub(crate) use pipeline::Pipeline;
 
@@ -168,19 +168,19 @@ impl<M, R> Inbox<M, R> {
         Submit { inbox: self, phase: Phase::New { bytes, make } }
     }
 
-    /// Queues a message without using credit, and returns a receipt for its result. `make` runs under the lock.
+    /// Queues a message without using credit, and returns a promise for its result. `make` runs under the lock.
     ///
-    /// If the driver has stopped, `make` is not called and the receipt resolves with [`Closed`].
-    pub(crate) fn push_with_ticket(self: &Arc<Self>, make: impl FnOnce(Ticket) -> M) -> Receipt<M, R> {
+    /// If the driver has stopped, `make` is not called and the promise resolves with [`Closed`].
+    pub(crate) fn push_with_ticket(self: &Arc<Self>, make: impl FnOnce(Ticket) -> M) -> Promise<M, R> {
         let mut state = self.state.lock();
         if state.closed {
             drop(state);
-            return self.receipt(None);
+            return self.promise(None);
         }
         let ticket = state.slots.insert(Slot::Pending { waker: None, cost: None });
         state.queue.push(make(ticket));
         wake_unlocked(state.sleeper.take(), state);
-        self.receipt(Some(ticket))
+        self.promise(Some(ticket))
     }
 
     // The driver's side.
@@ -276,8 +276,8 @@ impl<M, R> Inbox<M, R> {
 
     // Both sides.
 
-    fn receipt(self: &Arc<Self>, ticket: Option<Ticket>) -> Receipt<M, R> {
-        Receipt { inbox: Arc::clone(self), ticket }
+    fn promise(self: &Arc<Self>, ticket: Option<Ticket>) -> Promise<M, R> {
+        Promise { inbox: Arc::clone(self), ticket }
     }
 
     /// Takes the ticket's result and frees its slot, or registers `waker` if the result is not ready.
@@ -512,7 +512,7 @@ impl<R> Completions<R> {
     }
 }
 
-/// A counted reference to the inbox. The driver is notified when the last one is dropped. Receipts and deliveries hold
+/// A counted reference to the inbox. The driver is notified when the last one is dropped. Promises and deliveries hold
 /// plain `Arc`s instead, so that they can finish during shutdown.
 pub(crate) struct Handle<M, R> {
     inbox: Arc<Inbox<M, R>>,

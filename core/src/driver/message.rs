@@ -13,7 +13,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 pub(crate) use self::listener::{HeardBatch, ListenerQueue};
-use super::inbox::{Inbox, Receipt, Ticket};
+use super::inbox::{Inbox, Ticket};
 use super::reports::{CloseReport, Health, Inspection, SendReport};
 use super::settings::Controlled;
 use super::source::Source;
@@ -39,18 +39,20 @@ mod tests;
 pub(crate) const UNSTARTED: Verdict = Verdict::Release { started: false };
 
 /// The inbox of a driver.
-pub(crate) type Mailbox = Inbox<Message, Completion>;
+pub(crate) type Mailbox = Inbox<ToDriver, Completion>;
+/// The future result of a request.
+pub(crate) type Promise = super::inbox::Promise<ToDriver, Completion>;
 
 impl Mailbox {
     /// Starts a timer on the driver's clock. It also resolves if the driver stops.
-    pub(crate) fn timer(self: &Arc<Self>, after: Duration) -> Receipt<Message, Completion> {
-        self.push_with_ticket(|ticket| Message::WakeAt { after, ticket })
+    pub(crate) fn timer(self: &Arc<Self>, after: Duration) -> Promise {
+        self.push_with_ticket(|ticket| ToDriver::WakeAt { after, ticket })
     }
 }
 
 /// A request from a handle to the driver.
 #[derive(Debug)]
-pub(crate) enum Message {
+pub(crate) enum ToDriver {
     /// Answered with `Op` or `Rejected`.
     Submit { op: Op, ticket: Ticket },
     /// Answered with `Answered` or `Rejected`.
@@ -78,7 +80,7 @@ pub(crate) enum Message {
     Read(fn(&Engine, Now) -> Completion, Ticket),
     /// Answered with `Verified`. `begin` starts a check of the sends that are confirmed so far.
     VerifySends { begin: bool, ticket: Ticket },
-    /// A call of `send_all` has more messages to submit, until it drops the receipt. It gets no result.
+    /// A call of `send_all` has more messages to submit, until it drops the promise. It gets no result.
     Batch(Ticket),
     /// Releases the queued deliveries. Answered with `Unsubscribed` once no delivery is in flight.
     Unsubscribe { queue: Arc<Queue>, grace: Duration, ticket: Option<Ticket> },
@@ -156,7 +158,7 @@ pub(crate) enum Decision {
     Skip,
 }
 
-/// The result of a [`Message`].
+/// The result of a [`ToDriver`].
 #[derive(Debug)]
 pub(crate) enum Completion {
     /// The result of an operation.

@@ -162,8 +162,8 @@ impl Admin {
         // A broker resets only groups that are in its registry.
         registry.claim(topic, group, "0");
         let before = &registry.args_of(topic, group, None);
-        let told = starts.first().map_or_else(|| "0".into(), text_of);
-        registry.begin_anew(topic, group, &told);
+        let first_start = starts.first().map_or_else(|| "0".into(), text_of);
+        registry.begin_anew(topic, group, &first_start);
         let registry = &registry;
         let reset = |broker: Broker, start: StreamId| async move {
             let partitions = broker.partitions(topic).await?;

@@ -21,7 +21,7 @@ use crate::topic::stored;
 const VALUE_BYTES: usize = 4 << 10;
 
 /// A cursor over one kind of jobs of one group, in one stream or retry bucket.
-pub(super) struct Source {
+pub(super) struct JobSource {
     kind: Kind,
     keys: Vec<Key>,
     writer: Writer,
@@ -56,14 +56,14 @@ impl Broker {
         topic: &str,
         only: Option<&str>,
         state: JobState,
-    ) -> Result<Vec<Source>, Error> {
+    ) -> Result<Vec<JobSource>, Error> {
         let (mut sources, mut partitions_of) = (Vec::new(), BTreeMap::<String, BTreeSet<u32>>::new());
         for partition in self.partitions(topic).await? {
             let stream = key::partition(topic, partition);
             let groups = self.groups(&stream).await?;
             if groups.is_empty() && only.is_none() && state == JobState::Waiting {
                 let (keys, cursor) = ([stream.clone()].into(), "-".into());
-                sources.push(Source {
+                sources.push(JobSource {
                     kind: Kind::Unread,
                     keys,
                     writer: Writer::Sender,
@@ -73,7 +73,7 @@ impl Broker {
                 });
             }
             for group in groups.into_iter().filter(|group| only.is_none_or(|only| only == group.name)) {
-                sources.extend(Source::of_stream(&stream, Writer::Sender, partition, &group, state));
+                sources.extend(JobSource::of_stream(&stream, Writer::Sender, partition, &group, state));
                 partitions_of.entry(group.name).or_default().insert(partition);
             }
         }
@@ -82,14 +82,14 @@ impl Broker {
             if state == JobState::Retrying {
                 let index = words(["ZRANGE", key::retry_index(topic, &name).as_str(), "0", "-1"]);
                 let waiting = self.read(index, parse::partitions).await?;
-                sources.extend(waiting.into_iter().map(|partition| Source::of_bucket(topic, partition, &name)));
+                sources.extend(waiting.into_iter().map(|partition| JobSource::of_bucket(topic, partition, &name)));
                 continue;
             }
             let streams: Vec<Key> = partitions.iter().map(|number| key::retry_stream(topic, *number, &name)).collect();
             let existing = self.existing(&streams, "stream").await?;
             for (stream, partition) in streams.iter().zip(partitions).filter(|(it, _)| existing.contains(it.as_str())) {
                 for group in self.groups(stream).await?.iter().filter(|group| group.name == name) {
-                    sources.extend(Source::of_stream(stream, Writer::Flota, partition, group, state));
+                    sources.extend(JobSource::of_stream(stream, Writer::Flota, partition, group, state));
                 }
             }
         }
@@ -97,7 +97,7 @@ impl Broker {
     }
 }
 
-impl Source {
+impl JobSource {
     fn of_stream(stream: &Key, writer: Writer, partition: u32, group: &parse::Group, state: JobState) -> Vec<Self> {
         let kinds: &[Kind] = match (state, group.pending > 0) {
             (JobState::Waiting, true) => &[Kind::Released, Kind::Unread],

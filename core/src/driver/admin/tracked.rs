@@ -20,7 +20,7 @@ use super::{Access, Admin, Broker, Scope, check, words};
 use crate::driver::Group;
 use crate::driver::client::Error;
 use crate::driver::controls::Registration;
-use crate::driver::message::{Completion, Message};
+use crate::driver::message::{Completion, ToDriver};
 use crate::key::{self, Key};
 use crate::name::{MessageId, is_name};
 use crate::reply::Reply;
@@ -102,7 +102,7 @@ impl Admin {
 
     /// Returns the first of `count` consecutive new runs.
     pub(super) async fn begin_runs(&self, count: usize) -> Result<Run, Error> {
-        match self.client.inbox().push_with_ticket(|ticket| Message::BeginRuns(count as u64, ticket)).await {
+        match self.client.inbox().push_with_ticket(|ticket| ToDriver::BeginRuns(count as u64, ticket)).await {
             Ok(Completion::Run(first)) => Ok(first),
             _ => Err(Error::Stopped),
         }

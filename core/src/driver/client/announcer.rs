@@ -3,7 +3,7 @@
 use core::net::SocketAddr;
 
 use super::{Client, Stopped};
-use crate::driver::message::Message;
+use crate::driver::message::ToDriver;
 
 impl Client {
     /// Replaces the destinations of announcements, which start as [`Announce::to`](crate::config::Announce::to). The
@@ -16,6 +16,6 @@ impl Client {
     ///
     /// [`Stopped`] if the client is closed.
     pub fn set_announce_destinations(&self, to: impl IntoIterator<Item = SocketAddr>) -> Result<(), Stopped> {
-        self.inbox().push(Message::AnnounceTo(to.into_iter().collect())).map_err(|_| Stopped)
+        self.inbox().push(ToDriver::AnnounceTo(to.into_iter().collect())).map_err(|_| Stopped)
     }
 }

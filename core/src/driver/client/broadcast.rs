@@ -14,7 +14,7 @@ use super::sends::Sends;
 use super::topic::Topic;
 use super::verdict::Reject;
 use super::{Client, Error};
-use crate::driver::message::{Completion, HeardBatch, ListenerQueue, Message as DriverMessage};
+use crate::driver::message::{Completion, HeardBatch, ListenerQueue, ToDriver};
 use crate::id::BrokerId;
 use crate::name::MessageId;
 use crate::op::{Listen, Stored};
@@ -203,7 +203,7 @@ impl Broadcast {
         // The listener exists before the driver replies, so that a cancelled caller drops it and unsubscribes.
         let listener = Listener { client: self.topic.client().clone(), channel, queue, batch: None };
         let heard = Arc::clone(&listener.queue);
-        let request = |ticket| DriverMessage::Listen { listen, heard, ticket };
+        let request = |ticket| ToDriver::Listen { listen, heard, ticket };
         match listener.client.inbox().push_with_ticket(request).await {
             Ok(Completion::Subscribed) => Ok(listener),
             Ok(Completion::Rejected(why)) => Err(Error::Rejected(why)),
@@ -269,7 +269,7 @@ impl Stream for Listener {
             let (next, taken) = self.queue.poll_batch(cx, used);
             if let Some((listener, messages)) = taken {
                 // If the driver has stopped, it needs no more credit.
-                let _ = self.client.inbox().push(DriverMessage::Taken { listener, messages });
+                let _ = self.client.inbox().push(ToDriver::Taken { listener, messages });
             }
             match ready!(next) {
                 Some(batch) => self.batch = Some(batch),
@@ -282,7 +282,7 @@ impl Stream for Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         // If the driver has stopped, the subscription has already ended.
-        let _ = self.client.inbox().push(DriverMessage::Unlisten(Arc::clone(&self.queue)));
+        let _ = self.client.inbox().push(ToDriver::Unlisten(Arc::clone(&self.queue)));
     }
 }
 

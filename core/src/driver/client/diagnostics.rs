@@ -12,7 +12,7 @@ use futures_core::Stream;
 
 use super::{Client, Stopped};
 use crate::diagnostic::{Diagnostic, Level, SignatureRefusals};
-use crate::driver::message::{Completion, Events, FleetEvent, Message, Watcher};
+use crate::driver::message::{Completion, Events, FleetEvent, ToDriver, Watcher};
 use crate::driver::reports::{Health, HealthStatus};
 use crate::engine::{Engine, Obstacles};
 use crate::options::Options;
@@ -39,7 +39,7 @@ impl Client {
     pub fn diagnostics(&self) -> Diagnostics {
         let events = Events::new();
         // A stopped driver drops the watcher, which ends the stream.
-        let _ = self.inbox().push(Message::WatchDiagnostics(Watcher::new(&events)));
+        let _ = self.inbox().push(ToDriver::WatchDiagnostics(Watcher::new(&events)));
         Diagnostics(events)
     }
 
@@ -91,7 +91,7 @@ impl Client {
     /// # }
     /// ```
     pub async fn health(&self) -> Health {
-        if let Ok(Completion::Health(health)) = self.inbox().push_with_ticket(Message::Health).await {
+        if let Ok(Completion::Health(health)) = self.inbox().push_with_ticket(ToDriver::Health).await {
             return health;
         }
         let stopped = Diagnostic::warning("client_stopped", "the client was closed, or its driver task has stopped");
@@ -100,7 +100,7 @@ impl Client {
 
     /// Reports a diagnostic that arose outside the engine.
     pub(crate) fn report(&self, diagnostic: Diagnostic) {
-        let _ = self.inbox().push(Message::Report(diagnostic.into()));
+        let _ = self.inbox().push(ToDriver::Report(diagnostic.into()));
     }
 }
 

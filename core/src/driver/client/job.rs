@@ -16,8 +16,7 @@ use tracing::Span;
 
 use super::Stopped;
 use super::verdict::{Reject, retry};
-use crate::driver::inbox;
-use crate::driver::message::{Completion, Decision, Mailbox, Message, UNSTARTED};
+use crate::driver::message::{Completion, Decision, Mailbox, Promise, ToDriver, UNSTARTED};
 use crate::driver::settings::Controlled;
 use crate::driver::telemetry::Handling;
 use crate::id::{BrokerId, DeliveryId};
@@ -385,7 +384,7 @@ impl Job {
         let (inbox, delivery) = (Arc::clone(&self.origin.inbox), self.delivery.delivery);
         // If the driver has stopped, other consumers get the message anyway.
         move |reason| {
-            drop(inbox.push(Message::Settle {
+            drop(inbox.push(ToDriver::Settle {
                 delivery,
                 decision: Decision::Pause(reason.into()),
                 in_runner: None,
@@ -404,7 +403,7 @@ impl Job {
         let may_pause = matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Retry { .. }));
         self.handling.finish(if let Decision::Verdict(verdict) = &decision { verdict } else { &UNSTARTED });
         let delivery = self.delivery.delivery;
-        let settle = |ticket| Message::Settle { delivery, decision, in_runner, ticket: Some(ticket) };
+        let settle = |ticket| ToDriver::Settle { delivery, decision, in_runner, ticket: Some(ticket) };
         let receipt = Receipt { ticket: self.origin.inbox.push_with_ticket(settle) };
         if may_pause {
             self.origin.failures.fetch_add(1, Ordering::Release);
@@ -427,7 +426,7 @@ impl Drop for Job {
             let verdict = retry("dropped without a verdict");
             self.handling.finish(&verdict);
             let (delivery, decision) = (self.delivery.delivery, Decision::Verdict(verdict));
-            let settle = Message::Settle { delivery, decision, in_runner: None, ticket: None };
+            let settle = ToDriver::Settle { delivery, decision, in_runner: None, ticket: None };
             // If the driver has stopped, other consumers get the message anyway.
             let _ = self.origin.inbox.push(settle);
             self.origin.failures.fetch_add(1, Ordering::Release);
@@ -459,7 +458,7 @@ impl fmt::Debug for Job {
 /// It resolves within `Timing::response` (default 5 s), if necessary as [unconfirmed](Settled::is_unconfirmed). After
 /// such a timeout, further receipts for that broker resolve as unconfirmed immediately, until the broker replies.
 pub struct Receipt {
-    ticket: inbox::Receipt<Message, Completion>,
+    ticket: Promise,
 }
 
 impl Receipt {

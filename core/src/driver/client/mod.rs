@@ -37,8 +37,8 @@ use super::client::list::Sender;
 pub use super::error::{Error, InUse, Stopped};
 pub use super::fleet::BrokerInfo;
 use super::fleet::FleetView;
-use super::inbox::{Credits, Handle, Inbox, Receipt, Submit, Ticket};
-use super::message::{Completion, ControlRequest, Events, FleetEvent, Mailbox, Message, Queue, Watcher};
+use super::inbox::{Credits, Handle, Inbox, Submit, Ticket};
+use super::message::{Completion, ControlRequest, Events, FleetEvent, Mailbox, Promise, Queue, ToDriver, Watcher};
 pub use super::reports::{CloseReport, Inspection, SocketInfo};
 use super::settings::Controlled;
 use super::source::Source;
@@ -82,7 +82,7 @@ pub(super) const BACKGROUND_GRACE: Duration = Duration::from_secs(5);
 /// up to 3 s to confirm the results.
 #[derive(Clone)]
 pub struct Client {
-    handle: Handle<Message, Completion>,
+    handle: Handle<ToDriver, Completion>,
     fleet: Arc<FleetView>,
     shared: Arc<Shared>,
     spans: Option<Arc<Spans>>,
@@ -172,7 +172,7 @@ impl Client {
     pub fn events(&self) -> FleetEvents {
         let events = Events::new();
         // If the driver has stopped, the watcher is dropped, which ends the stream.
-        let _ = self.handle.push(Message::Watch(Watcher::new(&events)));
+        let _ = self.handle.push(ToDriver::Watch(Watcher::new(&events)));
         FleetEvents(events)
     }
 
@@ -182,7 +182,7 @@ impl Client {
     ///
     /// [`Stopped`] if the client is closed.
     pub async fn inspect(&self) -> Result<Inspection, Stopped> {
-        match self.handle.push_with_ticket(Message::Inspect).await {
+        match self.handle.push_with_ticket(ToDriver::Inspect).await {
             Ok(Completion::Inspected(inspection)) => Ok(*inspection),
             _ => Err(Stopped),
         }
@@ -249,7 +249,7 @@ impl Client {
     ///
     /// [`Stopped`] if the client was already closed.
     pub async fn close(self, grace: Duration) -> Result<CloseReport, Stopped> {
-        match self.handle.push_with_ticket(|ticket| Message::Close { grace, ticket }).await {
+        match self.handle.push_with_ticket(|ticket| ToDriver::Close { grace, ticket }).await {
             Ok(Completion::Closed(report)) => Ok(report),
             _ => Err(Stopped),
         }
@@ -287,8 +287,8 @@ impl Client {
         state.downcast_ref().expect("only the admin layer extends a client")
     }
 
-    pub(super) fn read(&self, read: fn(&Engine, Now) -> Completion) -> Receipt<Message, Completion> {
-        self.handle.push_with_ticket(|ticket| Message::Read(read, ticket))
+    pub(super) fn read(&self, read: fn(&Engine, Now) -> Completion) -> Promise {
+        self.handle.push_with_ticket(|ticket| ToDriver::Read(read, ticket))
     }
 
     /// Reads the driver's clocks.
@@ -305,8 +305,8 @@ impl Client {
 
     /// Submits `op` on the first poll, or once the backlog has room. Dropping the future after that does not cancel
     /// `op`.
-    pub(crate) fn submit(&self, op: Op) -> Submit<'_, Message, Completion, impl FnOnce(Ticket) -> Message + use<>> {
-        self.handle.submit(op.weight(), move |ticket| Message::Submit { op, ticket })
+    pub(crate) fn submit(&self, op: Op) -> Submit<'_, ToDriver, Completion, impl FnOnce(Ticket) -> ToDriver + use<>> {
+        self.handle.submit(op.weight(), move |ticket| ToDriver::Submit { op, ticket })
     }
 
     /// Like [`submit`](Self::submit), for a message. Starts its span if spans are on.
@@ -314,7 +314,7 @@ impl Client {
     fn submit_send(
         &self,
         mut op: Op,
-    ) -> (Submit<'_, Message, Completion, impl FnOnce(Ticket) -> Message + use<>>, OperationSpan) {
+    ) -> (Submit<'_, ToDriver, Completion, impl FnOnce(Ticket) -> ToDriver + use<>>, OperationSpan) {
         let span = self.spans.as_ref().map(|spans| spans.send(&mut op)).unwrap_or_default();
         (self.submit(op), span)
     }
@@ -326,28 +326,28 @@ impl Client {
         prefetch: Prefetch,
         controls: Option<Controlled>,
     ) -> Result<Feed, Error> {
-        let (feed, receipt) = self.open_feed(sub, prefetch, controls);
-        match receipt.await {
+        let (feed, promise) = self.open_feed(sub, prefetch, controls);
+        match promise.await {
             Ok(Completion::Subscribed) => Ok(feed),
             Ok(Completion::Rejected(why)) => Err(Error::Rejected(why)),
             _ => Err(Error::Stopped),
         }
     }
 
-    /// Starts a subscription without waiting. The receipt tells whether the driver accepted it.
+    /// Starts a subscription without waiting. The promise tells whether the driver accepted it.
     pub(crate) fn open_feed(
         &self,
         sub: impl Into<Source>,
         prefetch: Prefetch,
         controls: Option<Controlled>,
-    ) -> (Feed, Receipt<Message, Completion>) {
+    ) -> (Feed, Promise) {
         let sub = Box::new((sub.into(), controls));
         let spans = self.spans.as_ref().map(|spans| HandlerSpans::new(spans, &sub.0));
         // The feed exists before the driver replies, so that a cancelled caller drops it and unsubscribes.
         let feed = Feed { queue: Queue::new(), client: self.clone(), spans, stopped: false };
         let queue = Arc::clone(&feed.queue);
-        let receipt = self.handle.push_with_ticket(|ticket| Message::Subscribe { sub, prefetch, queue, ticket });
-        (feed, receipt)
+        let promise = self.handle.push_with_ticket(|ticket| ToDriver::Subscribe { sub, prefetch, queue, ticket });
+        (feed, promise)
     }
 }
 
@@ -375,7 +375,7 @@ impl Feed {
     pub(in crate::driver) fn announce_demand(&self) {
         if self.queue.has_new_demand() {
             // If the driver has stopped, the queue ends.
-            let _ = self.client.handle.push(Message::Control(ControlRequest::Demand.into()));
+            let _ = self.client.handle.push(ToDriver::Control(ControlRequest::Demand.into()));
         }
     }
 
@@ -395,10 +395,10 @@ impl Feed {
     }
 
     /// Starts [`stop`](Self::stop) without waiting for it.
-    pub(crate) fn begin_stop(&mut self, grace: Duration) -> Receipt<Message, Completion> {
+    pub(crate) fn begin_stop(&mut self, grace: Duration) -> Promise {
         self.stopped = true;
         let queue = Arc::clone(&self.queue);
-        self.client.handle.push_with_ticket(|ticket| Message::Unsubscribe { queue, grace, ticket: Some(ticket) })
+        self.client.handle.push_with_ticket(|ticket| ToDriver::Unsubscribe { queue, grace, ticket: Some(ticket) })
     }
 }
 
@@ -407,7 +407,7 @@ impl Drop for Feed {
         if !self.stopped {
             let queue = Arc::clone(&self.queue);
             // If the driver has stopped, it has already released everything.
-            let _ = self.client.handle.push(Message::Unsubscribe { queue, grace: BACKGROUND_GRACE, ticket: None });
+            let _ = self.client.handle.push(ToDriver::Unsubscribe { queue, grace: BACKGROUND_GRACE, ticket: None });
         }
     }
 }

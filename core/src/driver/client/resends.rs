@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::{Client, Stopped};
-use crate::driver::message::{Completion, Message};
+use crate::driver::message::{Completion, ToDriver};
 use crate::driver::reports::SendReport;
 
 /// How often [`Client::verify_sends`] asks the driver whether the check is over.
@@ -22,7 +22,7 @@ impl Client {
     pub async fn verify_sends(&self) -> Result<SendReport, Stopped> {
         let mut begin = true;
         loop {
-            match self.inbox().push_with_ticket(|ticket| Message::VerifySends { begin, ticket }).await {
+            match self.inbox().push_with_ticket(|ticket| ToDriver::VerifySends { begin, ticket }).await {
                 Ok(Completion::Verified(Some(report))) => return Ok(report),
                 Ok(Completion::Verified(None)) => begin = false,
                 _ => return Err(Stopped),

@@ -28,8 +28,7 @@ use super::group::{Group, Plan};
 use super::job::{Job, Origin};
 use super::verdict::{IntoVerdict, overdue};
 use super::{Client, Error, Feed};
-use crate::driver::inbox::Receipt;
-use crate::driver::message::{Completion, Mailbox, Message, UNSTARTED};
+use crate::driver::message::{Completion, Mailbox, Promise, ToDriver, UNSTARTED};
 use crate::driver::source::Source;
 use crate::id::DeliveryId;
 use crate::op::{Prefetch, Verdict};
@@ -262,7 +261,7 @@ pub struct Run<W, F> {
     /// This field and the next two collect the reports that `flush` sends to the driver.
     started: Vec<DeliveryId>,
     verdicts: Vec<(DeliveryId, Verdict)>,
-    outbox: Vec<Message>,
+    outbox: Vec<ToDriver>,
     concurrency: usize,
     prefetch: Prefetch,
     pacer: Option<Pacer>,
@@ -276,7 +275,7 @@ pub struct Run<W, F> {
 
 enum Phase {
     New,
-    Joining(Receipt<Message, Completion>),
+    Joining(Promise),
     Running,
     Leaving(leaving::Leaving),
     Done,
@@ -330,10 +329,10 @@ impl<W, F> Run<W, F> {
     /// Reports the handlers that are still running and all new verdicts to the driver.
     fn flush(&mut self) {
         if !self.started.is_empty() {
-            self.outbox.push(Message::Started(mem::take(&mut self.started)));
+            self.outbox.push(ToDriver::Started(mem::take(&mut self.started)));
         }
         if !self.verdicts.is_empty() {
-            self.outbox.push(Message::SettleAll(mem::take(&mut self.verdicts)));
+            self.outbox.push(ToDriver::SettleAll(mem::take(&mut self.verdicts)));
         }
         if self.origin.inbox.push_all(&mut self.outbox).is_err() {
             // The driver has stopped, so other consumers get these messages. The next poll of the queue ends the
@@ -387,15 +386,15 @@ impl<W, F> Run<W, F> {
             match &mut self.phase {
                 Phase::New => match self.source.take() {
                     Some(Ok(source)) => {
-                        let (feed, receipt) =
+                        let (feed, promise) =
                             self.client.open_feed(source, self.prefetch, self.origin.controls.clone());
                         self.feed = Some(feed);
-                        self.phase = Phase::Joining(receipt);
+                        self.phase = Phase::Joining(promise);
                     }
                     Some(Err(error)) => return self.finish(Err(error)),
                     None => return self.finish(Err(Error::Stopped)),
                 },
-                Phase::Joining(receipt) => match ready!(Pin::new(receipt).poll(cx)) {
+                Phase::Joining(promise) => match ready!(Pin::new(promise).poll(cx)) {
                     Ok(Completion::Subscribed) => self.phase = Phase::Running,
                     Ok(Completion::Rejected(why)) => return self.finish(Err(Error::Rejected(why))),
                     _ => return self.finish(Err(Error::Stopped)),
@@ -429,7 +428,7 @@ impl<W, F> Run<W, F> {
         if self.stopper.is_suspended() != self.is_suspended {
             self.is_suspended = !self.is_suspended;
             let sub = self.feed.as_ref().and_then(|feed| feed.queue().sub());
-            self.outbox.extend(sub.map(|sub| Message::Suspend(sub, self.is_suspended)));
+            self.outbox.extend(sub.map(|sub| ToDriver::Suspend(sub, self.is_suspended)));
         }
         let mut budget = POLL_BUDGET;
         self.poll_woken(cx, &mut budget);

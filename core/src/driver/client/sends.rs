@@ -11,7 +11,7 @@ use futures_core::Stream;
 
 use super::{Client, Error, stored};
 use crate::driver::inbox::Pipeline;
-use crate::driver::message::{Completion, Message};
+use crate::driver::message::{Completion, ToDriver};
 use crate::driver::telemetry::BatchSpan;
 use crate::op::{Op, Stored};
 
@@ -111,7 +111,7 @@ impl Client {
         let mut poll_next = |cx: &mut Context<'_>| {
             let next = window.poll_next(cx, |_| Poll::Ready(ops.next()));
             if window.is_full || window.next.is_some() {
-                delays_close.get_or_insert_with(|| self.inbox().push_with_ticket(Message::Batch));
+                delays_close.get_or_insert_with(|| self.inbox().push_with_ticket(ToDriver::Batch));
             }
             next
         };
@@ -131,7 +131,7 @@ impl Client {
 struct Window<T> {
     client: Client,
     /// Each tag is paired with its message's size in bytes.
-    pipeline: Pipeline<Message, Completion, (T, usize)>,
+    pipeline: Pipeline<ToDriver, Completion, (T, usize)>,
     /// The message that waits for room in the client's backlog. Later messages wait behind it, to keep their order.
     next: Option<((T, usize), Op)>,
     /// The total size of the messages in `pipeline` and `next`.
@@ -175,7 +175,7 @@ impl<T> Window<T> {
         // Each pass adds a message to the window, so `max_messages` bounds the loop.
         loop {
             if let Some(((_, bytes), _)) = self.next {
-                let make = |op, ticket| Message::Submit { op, ticket };
+                let make = |op, ticket| ToDriver::Submit { op, ticket };
                 if self.pipeline.poll_submit(cx, bytes, &mut self.next, make).is_pending() {
                     break;
                 }

@@ -16,7 +16,7 @@ use super::run::{Cooperative, Each, Run, Spawned, Stopping, cooperative};
 use super::verdict::failed;
 use super::{Client, Error};
 use crate::call::{self, Answer, Ask, BadServiceName, CallError, Content, Failed, Payload, Serve, envelope};
-use crate::driver::message::{Completion, Message};
+use crate::driver::message::{Completion, ToDriver};
 use crate::driver::source::Source;
 use crate::id::BrokerId;
 use crate::op::{RejectReason, Verdict};
@@ -181,7 +181,7 @@ impl Service {
         let weight = ask.content.body.len();
         let (span, trace) = self.client.spans.as_ref().map(|spans| spans.call(&self.name)).unwrap_or_default();
         let inbox = self.client.inbox();
-        let mut submit = inbox.submit(weight, move |ticket| Message::Ask { ask: ask.into(), trace, ticket });
+        let mut submit = inbox.submit(weight, move |ticket| ToDriver::Ask { ask: ask.into(), trace, ticket });
         let mut backlog_timer = None;
         let completion = poll_fn(|cx| {
             let completion = Pin::new(&mut submit).poll(cx);

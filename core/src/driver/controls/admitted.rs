@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::Source;
+use super::GateSource;
 use super::admission::{AllowanceId, Grants};
 use super::io::{GateTag, Io, Tag};
 use super::tracking::{self, BATCH, FinalRecords, REFRESH, Update};
@@ -27,7 +27,7 @@ pub(super) enum Interruption {
     Cancelled,
 }
 
-struct Job {
+struct Started {
     /// The record of the running job. `None` unless it is tracked, and once its handler has settled it.
     record: Option<Update>,
     broker: BrokerId,
@@ -39,16 +39,16 @@ struct Job {
 }
 
 pub(super) struct Admitted {
-    source: Arc<Source>,
+    source: Arc<GateSource>,
     queue: Arc<Queue>,
-    jobs: BTreeMap<DeliveryId, Job>,
+    jobs: BTreeMap<DeliveryId, Started>,
     /// The tenants whose permits were freed since the last pass.
     freed: Vec<(BrokerId, Vec<u8>)>,
     refresh_at: Option<Mono>,
 }
 
 impl Admitted {
-    pub(super) fn new(source: &Arc<Source>, queue: &Arc<Queue>) -> Self {
+    pub(super) fn new(source: &Arc<GateSource>, queue: &Arc<Queue>) -> Self {
         Self {
             source: Arc::clone(source),
             queue: Arc::clone(queue),
@@ -82,7 +82,8 @@ impl Admitted {
             }
             let tenancy = self.source.tenancy.as_ref().filter(|_| grants.has_tenant_permit());
             let tenant = tenancy.map(|tenancy| tenancy.tenant_of(&delivery));
-            let job = Job { record, broker: delivery.broker, grants, tenant, result: Bytes::new(), interruption: None };
+            let job =
+                Started { record, broker: delivery.broker, grants, tenant, result: Bytes::new(), interruption: None };
             self.jobs.insert(delivery.delivery, job);
             deliveries.push(delivery);
         }
@@ -90,7 +91,7 @@ impl Admitted {
     }
 
     pub(super) fn note(&mut self, delivery: DeliveryId, note: Note) {
-        let Some(Job { record: Some(record), result, .. }) = self.jobs.get_mut(&delivery) else { return };
+        let Some(Started { record: Some(record), result, .. }) = self.jobs.get_mut(&delivery) else { return };
         match note {
             Note::Progress(percent) => record.progress = Some(percent),
             Note::Result(new) => *result = new,

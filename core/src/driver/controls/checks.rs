@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::Source;
+use super::GateSource;
 use super::io::{GateTag, Io, Tag};
 use super::script::Response;
 use super::tracking::{self, FinalRecords, Update};
@@ -23,7 +23,7 @@ const MIN_TOKEN_LIFE: Duration = Duration::from_millis(100);
 const MAX_TOKEN_LIFE: Duration = Duration::from_secs(2);
 
 pub(super) struct Checks {
-    source: Arc<Source>,
+    source: Arc<GateSource>,
     open: BTreeMap<u64, Check>,
     started: u64,
     /// Older tokens are discarded, because those that were delayed by one stall would start together.
@@ -50,7 +50,7 @@ pub(super) struct Checked {
 }
 
 impl Checks {
-    pub(super) fn new(source: &Arc<Source>) -> Self {
+    pub(super) fn new(source: &Arc<GateSource>) -> Self {
         let intervals = source.settings.limits.iter().filter_map(Limit::per_second).map(|rate| rate.time_of(1));
         let (token_life, least_life) = (MIN_TOKEN_LIFE, intervals.min().unwrap_or_default() / 10);
         Self { source: Arc::clone(source), open: BTreeMap::new(), started: 0, token_life, least_life, fault: None }

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use super::Source;
+use super::GateSource;
 use super::admission::{Admission, AllowanceId, Fate, Grants, Needs, Offer, Plan, retry_pause};
 use super::admitted::Admitted;
 use super::checks::{Checked, Checks};
@@ -40,7 +40,7 @@ const DRAIN_WAIT: Duration = Duration::from_secs(5);
 const DRAIN_SNOOZE: Duration = Duration::from_secs(15);
 
 pub(super) struct Gate {
-    source: Arc<Source>,
+    source: Arc<GateSource>,
     queue: Arc<Queue>,
     queued: Queued,
     waiting: VecDeque<Waiting>,
@@ -79,7 +79,7 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub(super) fn new(source: Source, queue: Arc<Queue>, prefetch: Prefetch) -> Self {
+    pub(super) fn new(source: GateSource, queue: Arc<Queue>, prefetch: Prefetch) -> Self {
         let source = Arc::new(source);
         let has_rate = source.settings.limits.iter().any(|limit| limit.per_second().is_some());
         Self {
@@ -125,7 +125,7 @@ impl Gate {
 
     /// A hash of a message's tenant queue, which is the same in all workers.
     pub(super) fn queue_of(&self, delivery: &Delivery, brokers: &RecordBrokers) -> u64 {
-        let Source { tenancy: Some(tenancy), .. } = &*self.source else { return 0 };
+        let GateSource { tenancy: Some(tenancy), .. } = &*self.source else { return 0 };
         let names = [self.source.topic().as_bytes(), self.source.group().as_bytes(), &tenancy.tenant_of(delivery)];
         let partition = if self.source.spec.mode == Mode::Partitioned { delivery.partition } else { 0 };
         let index = brokers.store_of(delivery.broker).unwrap_or(0) ^ u64::from(partition);

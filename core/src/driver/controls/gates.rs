@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
-use super::Source;
+use super::GateSource;
 use super::admission::{Admission, Context, Fate, Output};
 use super::gate::Gate;
 use super::io::{Io, Reports, Tag};
@@ -105,7 +105,8 @@ impl Gates {
         }
         engine.track(sub, settings.track);
         let consumer = engine.consumer_name(sub).unwrap_or_default();
-        self.gates.insert(sub, Gate::new(Source { sub, spec, consumer, tenancy, settings, signals }, queue, prefetch));
+        self.gates
+            .insert(sub, Gate::new(GateSource { sub, spec, consumer, tenancy, settings, signals }, queue, prefetch));
         self.has_changed = true;
     }
 

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use super::Source;
+use super::GateSource;
 use crate::diagnostic::Diagnostic;
 use crate::driver::settings::{Limit, Per, Settings};
 use crate::reply::StreamId;
@@ -57,7 +57,7 @@ impl MissingTenant {
     }
 }
 
-pub(super) fn warning(per: &Per, source: &Source) -> Diagnostic {
+pub(super) fn warning(per: &Per, source: &GateSource) -> Diagnostic {
     let (part, remedy) = match per {
         Per::Key => ("a key".into(), "send the messages with a key, or identify tenants by a header"),
         Per::Header(name) => {

@@ -38,7 +38,7 @@ use crate::sync::Arc;
 use crate::topic::run::Run;
 
 /// The fixed facts of a subscription that has a gate.
-struct Source {
+struct GateSource {
     sub: SubId,
     spec: Sub,
     consumer: Arc<str>,
@@ -47,7 +47,7 @@ struct Source {
     signals: Arc<Signals>,
 }
 
-impl Source {
+impl GateSource {
     fn topic(&self) -> &str {
         self.spec.topic.name()
     }

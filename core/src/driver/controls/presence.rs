@@ -7,7 +7,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::Source;
+use super::GateSource;
 use super::io::{Io, Tag};
 use super::script::word;
 use crate::command::Command;
@@ -79,7 +79,7 @@ impl Throttling {
 }
 
 impl Presence {
-    pub(super) fn new(source: &Source) -> Self {
+    pub(super) fn new(source: &GateSource) -> Self {
         let limits = source.settings.limits.iter().map(|limit| format!("limit {} {}", limit.name(), limit.describe()));
         let view = source.settings.limits.first().map(|_| "view".into());
         let settings =
@@ -128,7 +128,7 @@ impl Presence {
     }
 
     /// Marks the group while it is throttled. The surveys of views cause a pass often enough to renew the mark.
-    pub(super) fn note_limit(&mut self, is_reached: bool, source: &Source, io: &mut Io<'_>) {
+    pub(super) fn note_limit(&mut self, is_reached: bool, source: &GateSource, io: &mut Io<'_>) {
         if self.throttling.update(is_reached, io.now.mono) {
             let args = [word(format!("{} {}", source.topic(), source.group())), word(THROTTLED_LIFETIME.as_millis())];
             for broker in &self.brokers {

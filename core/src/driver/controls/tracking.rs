@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 pub(super) use self::final_records::FinalRecords;
 pub(super) use self::screen::Screen;
-use super::Source;
+use super::GateSource;
 use super::io::{Io, Tag};
 use super::script::{Response, numbers, word};
 use crate::command::Command;
@@ -48,7 +48,7 @@ pub(super) const BATCH: usize = 256;
 /// One write of a job's [record](crate::topic::record).
 #[derive(Clone)]
 pub(super) struct Update {
-    pub(super) source: Arc<Source>,
+    pub(super) source: Arc<GateSource>,
     pub(super) broker: BrokerId,
     pub(super) id: MessageId,
     pub(super) run: Run,
@@ -67,7 +67,7 @@ pub(super) struct Update {
 
 impl Update {
     /// The record of a message that no handler has, if it is tracked.
-    pub(super) fn of(source: &Arc<Source>, delivery: &Delivery, state: TrackedState) -> Option<Self> {
+    pub(super) fn of(source: &Arc<GateSource>, delivery: &Delivery, state: TrackedState) -> Option<Self> {
         let (id, run) = source.tracked(delivery)?;
         Some(Self {
             source: Arc::clone(source),
@@ -161,7 +161,7 @@ pub(super) fn ask_for_marks(records: &[Update], tag: impl FnOnce() -> Tag, io: &
 
 /// Groups the tracked ones of `deliveries` by broker, each group with the call that finds its cancel marks.
 pub(super) fn mark_queries<'a>(
-    source: &Source,
+    source: &GateSource,
     deliveries: impl Iterator<Item = &'a Delivery>,
 ) -> Vec<(BrokerId, Vec<DeliveryId>, Command)> {
     let mut by_broker: BTreeMap<BrokerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
@@ -189,7 +189,7 @@ pub(in crate::driver) fn cancelled_positions(reply: &Reply) -> Vec<usize> {
 }
 
 /// The positions of the cancelled jobs in a call. Warns if the broker did not store the records.
-pub(super) fn cancelled(response: &Response, source: &Source, io: &mut Io<'_>) -> Vec<usize> {
+pub(super) fn cancelled(response: &Response, source: &GateSource, io: &mut Io<'_>) -> Vec<usize> {
     let reply = response.result.as_ref().map(numbers);
     let is_full = reply.as_ref().is_ok_and(|reply| reply.first() == Some(&1));
     if is_full || matches!(reply, Err(Fault::Refused(_))) {
@@ -200,7 +200,7 @@ pub(super) fn cancelled(response: &Response, source: &Source, io: &mut Io<'_>) -
     reply.map(cancelled_positions).unwrap_or_default()
 }
 
-pub(super) fn not_recorded(source: &Source, response: &Response) -> Diagnostic {
+pub(super) fn not_recorded(source: &GateSource, response: &Response) -> Diagnostic {
     let (cause, remedy) = match &response.result {
         Err(Fault::Refused(refused)) => (refused.error.text(), "tracked jobs wait until it works; run `flota doctor`"),
         _ => {

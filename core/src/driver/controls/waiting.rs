@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::Source;
+use super::GateSource;
 use super::admission::{Grants, Needs};
 use super::io::{Io, Tag};
 use super::script::word;
@@ -51,7 +51,7 @@ pub(super) struct Queued {
 }
 
 impl Queued {
-    pub(super) fn new(source: &Source) -> Self {
+    pub(super) fn new(source: &GateSource) -> Self {
         let arrive_counted = source.tenancy.as_ref().is_none_or(|tenancy| !tenancy.has_limits());
         Self { arrive_counted, uncounted: BTreeSet::new(), blocked: 0 }
     }
@@ -82,7 +82,7 @@ impl Queued {
 pub(super) fn set_counted<'a>(
     messages: impl Iterator<Item = &'a mut Waiting>,
     is_counted: bool,
-    source: &Source,
+    source: &GateSource,
     tag: impl Fn() -> Tag,
     io: &mut Io<'_>,
 ) -> usize {

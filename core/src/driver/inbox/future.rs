@@ -1,4 +1,4 @@
-//! The futures that the application awaits: [`Submit`] waits for credit and a result, and [`Receipt`] for a result
+//! The futures that the application awaits: [`Submit`] waits for credit and a result, and [`Promise`] for a result
 //! only.
 
 use core::future::Future;
@@ -103,13 +103,13 @@ impl<M, R, F> Drop for Submit<'_, M, R, F> {
 }
 
 /// The future result of a queued message. If it is dropped, the message is still processed.
-pub(crate) struct Receipt<M, R> {
+pub(crate) struct Promise<M, R> {
     pub(super) inbox: Arc<Inbox<M, R>>,
     /// None when the inbox was closed, or once the result was read.
     pub(super) ticket: Option<Ticket>,
 }
 
-impl<M, R> Future for Receipt<M, R> {
+impl<M, R> Future for Promise<M, R> {
     type Output = Result<R, Closed<()>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -122,7 +122,7 @@ impl<M, R> Future for Receipt<M, R> {
     }
 }
 
-impl<M, R> Drop for Receipt<M, R> {
+impl<M, R> Drop for Promise<M, R> {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
             self.inbox.abandon(ticket);

@@ -126,10 +126,10 @@ fn a_submit_that_races_the_close_resolves_exactly_once() {
 fn a_drop_that_races_the_completion_frees_the_slot_once() {
     model(|| {
         let inbox = Small::new(PLENTY);
-        let receipt = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
+        let promise = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
         let dropper = Arc::clone(&inbox);
         let dropper = thread::spawn(move || {
-            drop(receipt);
+            drop(promise);
             let mut submit = send(&dropper, 2);
             assert!(poll_once(&mut submit).is_pending());
             assert!(matches!(poll_once(&mut submit), Poll::Pending | Poll::Ready(Ok(2))));

@@ -365,15 +365,15 @@ fn an_abandoned_slot_can_be_freed_without_a_result() {
 }
 
 #[test]
-fn a_receipt_needs_no_credit_and_may_be_answered_before_it_is_polled() {
+fn a_promise_needs_no_credit_and_may_be_answered_before_it_is_polled() {
     let inbox = Small::new(Credits { ops: 1, bytes: 1 });
     let mut full = send(&inbox, 0, 1);
     assert!(poll(&mut full, Waker::noop()).is_pending());
-    let mut receipt = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
+    let mut promise = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
     let messages = taken(&inbox);
-    assert_eq!(receipt.ticket, messages[1].1);
+    assert_eq!(promise.ticket, messages[1].1);
     answer(&inbox, messages[1].1, 11);
-    assert_eq!(poll(&mut receipt, Waker::noop()), Poll::Ready(Ok(11)));
+    assert_eq!(poll(&mut promise, Waker::noop()), Poll::Ready(Ok(11)));
 }
 
 #[test]
@@ -408,8 +408,8 @@ fn close_resolves_all_pending_submits_and_refuses_new_ones() {
     assert_eq!(inbox.push_all(&mut batch), Err(Closed(())));
     assert_eq!(batch.len(), 1);
     assert!(matches!(poll(&mut send(&inbox, 8, 1), &waker), Poll::Ready(Err(_))));
-    let mut receipt = inbox.push_with_ticket(|ticket| (10, Some(ticket)));
-    assert_eq!(poll(&mut receipt, &waker), Poll::Ready(Err(Closed(()))));
+    let mut promise = inbox.push_with_ticket(|ticket| (10, Some(ticket)));
+    assert_eq!(poll(&mut promise, &waker), Poll::Ready(Err(Closed(()))));
     assert!(inbox.close(|| 98).is_empty());
     assert!(taken(&inbox).is_empty());
     assert_idle(&inbox);
@@ -418,20 +418,20 @@ fn close_resolves_all_pending_submits_and_refuses_new_ones() {
 #[test]
 fn results_that_come_after_the_close_are_ignored() {
     let inbox = Small::new(PLENTY);
-    let mut receipt = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
-    let ticket = receipt.ticket;
+    let mut promise = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
+    let ticket = promise.ticket;
     inbox.close(|| 99);
     answer(&inbox, ticket, 1);
-    assert_eq!(poll(&mut receipt, Waker::noop()), Poll::Ready(Ok(99)));
+    assert_eq!(poll(&mut promise, Waker::noop()), Poll::Ready(Ok(99)));
 }
 
 #[test]
 #[should_panic(expected = "was completed twice")]
 fn completing_a_ticket_twice_is_a_driver_bug() {
     let inbox = Small::new(PLENTY);
-    let receipt = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
-    answer(&inbox, receipt.ticket, 1);
-    answer(&inbox, receipt.ticket, 2);
+    let promise = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
+    answer(&inbox, promise.ticket, 1);
+    answer(&inbox, promise.ticket, 2);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::task::{Context, Poll};
 
-use super::{Events, FleetEvent, Message, Queue, Watcher};
+use super::{Events, FleetEvent, Queue, ToDriver, Watcher};
 use crate::driver::testing::fake::Wakes;
 use crate::id::{BrokerId, DeliveryId, Id, SubId};
 use crate::output::{Delivery, Warning};
@@ -94,7 +94,7 @@ fn a_slow_watcher_loses_the_oldest_events_and_gets_their_count() {
 #[test]
 fn the_event_stream_ends_when_its_watcher_is_dropped() {
     let events = Events::new();
-    let message = Message::Watch(Watcher::new(&events));
+    let message = ToDriver::Watch(Watcher::new(&events));
     let (wakes, waker) = Wakes::new();
     assert!(events.poll_next(&mut Context::from_waker(&waker)).is_pending());
     drop(message);

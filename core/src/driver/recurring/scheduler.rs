@@ -19,7 +19,7 @@ use crate::diagnostic::Diagnostic;
 use crate::driver::admin;
 use crate::driver::client::{BrokerInfo, Client, Error, Stopped};
 use crate::driver::controls::{numbers, word};
-use crate::driver::message::{self, Completion, ControlRequest, Fault, Pair};
+use crate::driver::message::{Completion, ControlRequest, Fault, Pair, ToDriver};
 use crate::driver::recurring::schedule::time_of;
 use crate::driver::wakers::race;
 use crate::key;
@@ -131,8 +131,7 @@ impl<'a> Scheduler<'a> {
 
     /// All brokers, beginning with the record pair, and a random number.
     async fn brokers(&self) -> Result<(Pair, u64), Stopped> {
-        let request =
-            |ticket| message::Message::Control(ControlRequest::Pair(self.member.as_str().into(), ticket).into());
+        let request = |ticket| ToDriver::Control(ControlRequest::Pair(self.member.as_str().into(), ticket).into());
         match self.client().inbox().push_with_ticket(request).await {
             Ok(Completion::Pair(pair)) => Ok(*pair),
             _ => Err(Stopped),
@@ -155,7 +154,7 @@ impl<'a> Scheduler<'a> {
             let args = [last, next, if has_claim { tick } else { 0 }, self.id, claim, record, sent].map(word);
             let args = args.into_iter().chain([self.job.schedule.identity().into()]);
             let call = Lua::Recur.call(&keys, [word(&self.member)].into_iter().chain(args));
-            let request = |ticket| message::Message::Control(ControlRequest::Script(broker, call, ticket).into());
+            let request = |ticket| ToDriver::Control(ControlRequest::Script(broker, call, ticket).into());
             let Ok(Completion::Script(result)) = self.client().inbox().push_with_ticket(request).await else {
                 return Err(Stopped);
             };
@@ -299,7 +298,7 @@ impl<'a> Scheduler<'a> {
             self.client().report(failure.clone());
         }
         let failure = Arc::new(failure);
-        self.client().inbox().push(message::Message::Degraded(Arc::downgrade(&failure))).map_err(|_| Stopped)?;
+        self.client().inbox().push(ToDriver::Degraded(Arc::downgrade(&failure))).map_err(|_| Stopped)?;
         self.failure = Some(failure);
         Ok(())
     }

@@ -38,7 +38,7 @@ use crate::driver::client::{BrokerInfo, Client, Inspection};
 use crate::driver::controls::Gates;
 use crate::driver::fleet::FleetView;
 use crate::driver::inbox::{Completions, Taken, Ticket};
-use crate::driver::message::{Completion, FleetEvent, ListenerQueue, Mailbox, Message, Watcher};
+use crate::driver::message::{Completion, FleetEvent, ListenerQueue, Mailbox, ToDriver, Watcher};
 use crate::driver::reports::{Health, HealthStatus};
 use crate::driver::sockets::Gauge;
 use crate::driver::telemetry::{Metrics, Started};
@@ -58,7 +58,7 @@ const MIN_HALF: usize = 16;
 pub(super) struct Front {
     inbox: Arc<Mailbox>,
     fleet: Arc<FleetView>,
-    taken: Vec<Message>,
+    taken: Vec<ToDriver>,
     pending: Pending,
     receipts: Receipts,
     failures: Failures,
@@ -159,7 +159,7 @@ impl Front {
     /// client and the broker would take turns instead of working at the same time.
     pub(super) fn submit_first_half(&mut self, engine: &mut Engine, now: Now) -> bool {
         let half = self.taken.len() / 2;
-        let is_send = |message: &Message| matches!(message, Message::Submit { op: Op::Send(_) | Op::Push(_), .. });
+        let is_send = |message: &ToDriver| matches!(message, ToDriver::Submit { op: Op::Send(_) | Op::Push(_), .. });
         if engine.idle_brokers().is_none_or(|brokers| half / brokers < MIN_HALF) || !self.taken.iter().all(is_send) {
             return false;
         }
@@ -180,57 +180,57 @@ impl Front {
         self.advance_gates(engine, now);
     }
 
-    fn message(&mut self, engine: &mut Engine, now: Now, socket: Option<&Gauge>, message: Message) {
+    fn message(&mut self, engine: &mut Engine, now: Now, socket: Option<&Gauge>, message: ToDriver) {
         match message {
-            Message::Submit { op, ticket } => self.submit(engine, now, op, ticket),
-            Message::Ask { ask, trace, ticket } => self.ask(engine, now, *ask, trace, ticket),
-            Message::Settle { delivery, decision, in_runner, ticket } => {
+            ToDriver::Submit { op, ticket } => self.submit(engine, now, op, ticket),
+            ToDriver::Ask { ask, trace, ticket } => self.ask(engine, now, *ask, trace, ticket),
+            ToDriver::Settle { delivery, decision, in_runner, ticket } => {
                 self.on_decision(engine, now, (delivery, decision), in_runner, ticket)
             }
-            Message::SettleAll(verdicts) => self.on_results(engine, now, verdicts),
-            Message::AwaitResume { queue, ticket } => self.await_resume(&queue, ticket),
+            ToDriver::SettleAll(verdicts) => self.on_results(engine, now, verdicts),
+            ToDriver::AwaitResume { queue, ticket } => self.await_resume(&queue, ticket),
             // An error means that the engine has since dropped the delivery. Its verdict will be stale too.
-            Message::Started(deliveries) => {
+            ToDriver::Started(deliveries) => {
                 for delivery in deliveries {
                     let _ = engine.started(now, delivery);
                 }
             }
-            Message::Progress(delivery, percent) => self.on_progress(engine, delivery, percent, now.mono),
-            Message::Subscribe { sub, prefetch, queue, ticket } => {
+            ToDriver::Progress(delivery, percent) => self.on_progress(engine, delivery, percent, now.mono),
+            ToDriver::Subscribe { sub, prefetch, queue, ticket } => {
                 self.subscribe(engine, now, *sub, prefetch, queue, ticket)
             }
-            Message::Prefetch { sub, prefetch } => match self.gates.as_mut().filter(|gates| gates.has_gate(sub)) {
+            ToDriver::Prefetch { sub, prefetch } => match self.gates.as_mut().filter(|gates| gates.has_gate(sub)) {
                 Some(gates) => gates.set_prefetch(sub, prefetch),
                 // Stale means that the subscription has ended.
                 None => _ = engine.set_prefetch(now, sub, prefetch),
             },
-            Message::Suspend(sub, is_suspended) => self.suspend(engine, now, sub, is_suspended),
-            Message::Control(request) => self.on_control(engine, now, *request),
-            Message::Read(read, ticket) => self.completions.push(ticket, read(engine, now)),
-            Message::VerifySends { begin, ticket } => self.verify_sends(engine, now, begin, ticket),
-            Message::Unsubscribe { queue, grace, ticket } => self.unsubscribe(engine, now, &queue, grace, ticket),
-            Message::CutGrace(sub) => self.cut_grace(engine, now, sub),
-            Message::Listen { listen, heard, ticket } => self.listen(engine, now, listen, heard, ticket),
-            Message::Unlisten(heard) => self.unlisten(engine, now, &heard),
-            Message::Taken { listener, messages } => engine.taken(now, listener, messages),
-            Message::WakeAt { after, ticket } => self.wake_at(now.mono + after, ticket),
-            Message::BeginRuns(count, ticket) => self.begin_runs(engine, now.mono, count, ticket),
-            Message::WakeAfter { since, catch_up, after, ticket } => {
+            ToDriver::Suspend(sub, is_suspended) => self.suspend(engine, now, sub, is_suspended),
+            ToDriver::Control(request) => self.on_control(engine, now, *request),
+            ToDriver::Read(read, ticket) => self.completions.push(ticket, read(engine, now)),
+            ToDriver::VerifySends { begin, ticket } => self.verify_sends(engine, now, begin, ticket),
+            ToDriver::Unsubscribe { queue, grace, ticket } => self.unsubscribe(engine, now, &queue, grace, ticket),
+            ToDriver::CutGrace(sub) => self.cut_grace(engine, now, sub),
+            ToDriver::Listen { listen, heard, ticket } => self.listen(engine, now, listen, heard, ticket),
+            ToDriver::Unlisten(heard) => self.unlisten(engine, now, &heard),
+            ToDriver::Taken { listener, messages } => engine.taken(now, listener, messages),
+            ToDriver::WakeAt { after, ticket } => self.wake_at(now.mono + after, ticket),
+            ToDriver::BeginRuns(count, ticket) => self.begin_runs(engine, now.mono, count, ticket),
+            ToDriver::WakeAfter { since, catch_up, after, ticket } => {
                 self.wake_at(since.max(now.mono - catch_up) + after, ticket)
             }
-            Message::Watch(watcher) => {
+            ToDriver::Watch(watcher) => {
                 self.prune_watchers();
                 self.watchers.push(watcher);
             }
-            Message::WatchDiagnostics(watcher) => self.reporter.watch(watcher),
-            Message::Report(diagnostic) => self.reporter.report(&diagnostic),
-            Message::Degraded(reason) => self.degrade(reason),
-            Message::AnnounceTo(to) => engine.set_announce_destinations(now, to),
-            Message::Health(ticket) => {
+            ToDriver::WatchDiagnostics(watcher) => self.reporter.watch(watcher),
+            ToDriver::Report(diagnostic) => self.reporter.report(&diagnostic),
+            ToDriver::Degraded(reason) => self.degrade(reason),
+            ToDriver::AnnounceTo(to) => engine.set_announce_destinations(now, to),
+            ToDriver::Health(ticket) => {
                 let health = self.health(engine, now.mono);
                 self.completions.push(ticket, Completion::Health(health));
             }
-            Message::Inspect(ticket) => {
+            ToDriver::Inspect(ticket) => {
                 let inspection = Inspection {
                     fleet: fleet_of(engine.fleet()),
                     stats: engine.stats().clone(),
@@ -240,8 +240,8 @@ impl Front {
                 };
                 self.completions.push(ticket, Completion::Inspected(Box::new(inspection)));
             }
-            Message::Batch(ticket) => self.on_batch(ticket),
-            Message::Close { grace, ticket } => self.close(grace, Some(ticket)),
+            ToDriver::Batch(ticket) => self.on_batch(ticket),
+            ToDriver::Close { grace, ticket } => self.close(grace, Some(ticket)),
         }
     }
 
@@ -499,8 +499,8 @@ impl Drop for Front {
         self.metrics.close();
         for message in self.inbox.close(|| Completion::Stopped) {
             match message {
-                Message::Subscribe { queue, .. } => queue.end(),
-                Message::Listen { heard, .. } => heard.end(),
+                ToDriver::Subscribe { queue, .. } => queue.end(),
+                ToDriver::Listen { heard, .. } => heard.end(),
                 _ => {}
             }
         }

@@ -34,7 +34,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// One set of credentials, and when to read it again.
 struct Password {
-    source: Source,
+    source: Provider,
     /// The address that the credentials are for. `None` for those of the whole fleet.
     broker: Option<Endpoint>,
     schedule: Schedule,
@@ -48,13 +48,13 @@ struct Password {
     failure: Option<String>,
 }
 
-enum Source {
+enum Provider {
     File { user: String, file: SecretFile, folder: Option<BrokerFiles>, read_at: Option<Mono> },
     Callback(Callback),
 }
 
 impl Password {
-    fn new(source: Source, every: Duration, broker: Option<Endpoint>) -> Self {
+    fn new(source: Provider, every: Duration, broker: Option<Endpoint>) -> Self {
         let schedule = Schedule::new(every);
         Self { source, broker, schedule, current: None, call: None, held: Vec::new(), failure: None }
     }
@@ -88,7 +88,7 @@ impl Password {
         if self.call.is_none() && now.mono < self.schedule.next() {
             return Vec::new();
         }
-        if let Source::Callback(callback) = &self.source {
+        if let Provider::Callback(callback) = &self.source {
             let (call, until) = self.call.get_or_insert_with(|| (Mutex::new(callback.call()), now.mono + CALL_TIMEOUT));
             let call = call.get_mut().unwrap_or_else(PoisonError::into_inner);
             let result = match catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(cx))) {
@@ -107,7 +107,7 @@ impl Password {
     }
 
     fn read_file(&mut self, engine: &mut Engine, now: Now) {
-        let Source::File { user, file, folder, read_at } = &mut self.source else { return };
+        let Provider::File { user, file, folder, read_at } = &mut self.source else { return };
         if read_at.replace(now.mono) == Some(now.mono) {
             return;
         }

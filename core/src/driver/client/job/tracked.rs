@@ -7,7 +7,7 @@ use core::task::Poll;
 use bytes::Bytes;
 
 use super::{Job, Reject};
-use crate::driver::message::{ControlRequest, Message, Note};
+use crate::driver::message::{ControlRequest, Note, ToDriver};
 use crate::driver::settings::Controlled;
 use crate::topic::record::MAX_TEXT;
 
@@ -18,7 +18,7 @@ impl Job {
     /// In any group, a handler that keeps calling this does not count as [stuck](crate::driver::Client::health).
     pub fn progress(&self, percent: u8) {
         // If the driver has stopped, other consumers get the message.
-        let _ = self.origin.inbox.push(Message::Progress(self.delivery.delivery, percent.min(100)));
+        let _ = self.origin.inbox.push(ToDriver::Progress(self.delivery.delivery, percent.min(100)));
     }
 
     /// Sets the result that the job's [status](crate::driver::Group::status) has once the job is done. It has no effect
@@ -58,7 +58,8 @@ impl Job {
     fn note(&self, note: Note) {
         if self.origin.controls.as_ref().is_some_and(Controlled::is_tracked) {
             // If the driver has stopped, other consumers get the message.
-            let _ = self.origin.inbox.push(Message::Control(ControlRequest::Note(self.delivery.delivery, note).into()));
+            let _ =
+                self.origin.inbox.push(ToDriver::Control(ControlRequest::Note(self.delivery.delivery, note).into()));
         }
     }
 }

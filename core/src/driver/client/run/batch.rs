@@ -12,8 +12,7 @@ use core::time::Duration;
 use super::Dispatch;
 use super::handlers::Ids;
 use crate::driver::client::job::{Job, Origin};
-use crate::driver::inbox::Receipt;
-use crate::driver::message::{Completion, Mailbox, Message};
+use crate::driver::message::{Mailbox, Promise};
 use crate::output::Delivery;
 use crate::sync::Arc;
 
@@ -66,7 +65,7 @@ pub struct Batches<H> {
     wait: Duration,
     handler: H,
     /// Runs while a batch is filling.
-    timer: Option<Receipt<Message, Completion>>,
+    timer: Option<Promise>,
     /// The current batch has waited long enough.
     elapsed: bool,
 }
@@ -94,7 +93,7 @@ impl<H: FnMut(Batch) -> F, F> Dispatch<F> for Batches<H> {
         }
         let after = self.wait;
         let timer = self.timer.get_or_insert_with(|| inbox.timer(after));
-        // The receipt also resolves if the driver has stopped; the queue then ends the runner.
+        // The promise also resolves if the driver has stopped; the queue then ends the runner.
         self.elapsed = Pin::new(timer).poll(cx).is_ready();
         if self.elapsed {
             self.timer = None;

@@ -8,7 +8,7 @@ use super::rate::{Pace, Pacer, Rate, update_prefetch};
 use crate::driver::client::group::Plan;
 use crate::driver::client::job::{Job, Origin};
 use crate::driver::client::{Client, Error, Feed};
-use crate::driver::message::Message;
+use crate::driver::message::ToDriver;
 use crate::driver::source::Source;
 use crate::op::Prefetch;
 use crate::sync::Arc;
@@ -156,8 +156,8 @@ impl Jobs {
         let failures = self.origin.failures();
         if failures != self.failures {
             let queue = Arc::clone(self.feed.queue());
-            // The receipt also resolves if the driver has stopped.
-            let _ = self.origin.inbox.push_with_ticket(|ticket| Message::AwaitResume { queue, ticket }).await;
+            // The promise also resolves if the driver has stopped.
+            let _ = self.origin.inbox.push_with_ticket(|ticket| ToDriver::AwaitResume { queue, ticket }).await;
             self.failures = failures;
         }
     }

@@ -10,16 +10,15 @@ use core::time::Duration;
 use super::{Error, POLL_BUDGET, Phase, Run};
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::verdict::IntoVerdict;
-use crate::driver::inbox::Receipt;
-use crate::driver::message::{Completion, Message};
+use crate::driver::message::{Completion, Promise, ToDriver};
 
 /// The time in which a task or thread that was asked to stop usually does so.
 const RESPONSE: Duration = Duration::from_millis(250);
 
-type Timer = Receipt<Message, Completion>;
+type Timer = Promise;
 
 pub(super) struct Leaving {
-    unsubscribed: Receipt<Message, Completion>,
+    unsubscribed: Promise,
     result: Result<(), Error>,
     stage: Stage,
 }
@@ -101,7 +100,7 @@ impl<W, F: Future<Output: IntoVerdict>> Run<W, F> {
             *stage = Stage::Asked(self.origin.inbox.timer(RESPONSE));
         }
         if matches!(stage, Stage::Asked(_) | Stage::Overtime) && !self.handlers.may_go_on() {
-            self.outbox.extend(self.feed.as_ref().and_then(|feed| feed.queue().sub()).map(Message::CutGrace));
+            self.outbox.extend(self.feed.as_ref().and_then(|feed| feed.queue().sub()).map(ToDriver::CutGrace));
             *stage = Stage::Over;
         }
         if let Stage::Asked(timer) = stage
@@ -117,7 +116,7 @@ impl<W, F: Future<Output: IntoVerdict>> Run<W, F> {
     fn report_interrupted(&mut self, adapt: impl FnOnce(Diagnostic) -> Diagnostic) {
         let messages = self.handlers.deliveries().count();
         if messages > 0 {
-            self.outbox.push(Message::Report(adapt(Diagnostic::handlers_interrupted(messages)).into()));
+            self.outbox.push(ToDriver::Report(adapt(Diagnostic::handlers_interrupted(messages)).into()));
         }
     }
 }

@@ -10,8 +10,7 @@ use core::pin::Pin;
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
-use crate::driver::inbox::Receipt;
-use crate::driver::message::{Completion, Mailbox, Message, Queue};
+use crate::driver::message::{Completion, Mailbox, Promise, Queue, ToDriver};
 use crate::op::Prefetch;
 use crate::sync::Arc;
 use crate::time::Mono;
@@ -105,7 +104,7 @@ pub(in crate::driver) struct Pacer {
     /// The deadline of the last timer.
     since: Mono,
     /// Runs while there are no permits.
-    timer: Option<Receipt<Message, Completion>>,
+    timer: Option<Promise>,
     /// The timer ends [`LEAD`] before the next step, and nothing is fetched until then.
     pauses_fetch: bool,
 }
@@ -119,7 +118,7 @@ impl Pacer {
     pub(in crate::driver) fn poll_permit(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         // At most two timers follow each other.
         while let Some(timer) = &mut self.timer {
-            // The receipt also resolves if the driver has stopped; the queue then ends the consumer.
+            // The promise also resolves if the driver has stopped; the queue then ends the consumer.
             if let Ok(Completion::Timer(deadline)) = ready!(Pin::new(timer).poll(cx)) {
                 self.since = deadline;
             }
@@ -160,7 +159,7 @@ impl Pacer {
 
     fn start_timer(&mut self, after: Duration, catch_up: Duration) {
         let since = self.since;
-        self.timer = Some(self.inbox.push_with_ticket(|ticket| Message::WakeAfter { since, catch_up, after, ticket }));
+        self.timer = Some(self.inbox.push_with_ticket(|ticket| ToDriver::WakeAfter { since, catch_up, after, ticket }));
     }
 }
 
@@ -171,7 +170,7 @@ pub(in crate::driver) fn update_prefetch(current: &mut Prefetch, prefetch: Prefe
     {
         *current = prefetch;
         // If the driver is gone, the queue ends.
-        let _ = inbox.push(Message::Prefetch { sub, prefetch });
+        let _ = inbox.push(ToDriver::Prefetch { sub, prefetch });
     }
 }
 

@@ -16,7 +16,7 @@ use super::{Each, Run};
 use crate::driver::client::group::Plan;
 use crate::driver::client::job::Job;
 use crate::driver::client::verdict::{IntoVerdict, panicked};
-use crate::driver::message::{Mailbox, Message, UNSTARTED};
+use crate::driver::message::{Mailbox, ToDriver, UNSTARTED};
 use crate::driver::wakers::{park, refresh, wake, wake_unlocked};
 use crate::id::DeliveryId;
 use crate::op::Verdict;
@@ -93,7 +93,7 @@ fn settle_detached(shared: &Mutex<Shared>) {
     let verdicts = shared.verdict.take().map(|verdict| (delivery, verdict)).into_iter().collect();
     drop(shared);
     // If the driver has stopped, other consumers get the message.
-    let _ = inbox.push(Message::SettleAll(verdicts));
+    let _ = inbox.push(ToDriver::SettleAll(verdicts));
 }
 
 /// Returns the task to spawn, and the future with which the runner awaits its verdict.

@@ -79,16 +79,16 @@ impl Script {
         self.inbox.take(&mut messages, Waker::noop());
         for message in messages {
             match message {
-                Message::Subscribe { sub, queue, ticket, .. } => {
+                ToDriver::Subscribe { sub, queue, ticket, .. } => {
                     let (Source::Topic(sub), _) = *sub else { panic!("{sub:?} is of no topic") };
                     self.in_flight = sub.in_flight;
                     self.queue = Some(queue);
                     self.complete(ticket, Completion::Subscribed);
                 }
-                Message::SettleAll(verdicts) => {
+                ToDriver::SettleAll(verdicts) => {
                     self.settled.push(verdicts.into_iter().map(|(id, verdict)| text(id, &verdict)).collect());
                 }
-                Message::Settle { delivery, decision, ticket, .. } => {
+                ToDriver::Settle { delivery, decision, ticket, .. } => {
                     self.settled.push(vec![match decision {
                         Decision::Verdict(verdict) => text(delivery, &verdict),
                         other => format!("{} {other:?}", delivery.index()),
@@ -97,10 +97,10 @@ impl Script {
                         self.complete(ticket, Completion::Settled(op::Settled::Ok));
                     }
                 }
-                Message::Started(ids) => self.started.push(ids.into_iter().map(Id::index).collect()),
-                Message::WakeAt { after, ticket } => self.timers.push((after, ticket)),
-                Message::Unsubscribe { grace, ticket, .. } => self.leaving.push((grace, ticket)),
-                Message::Report(diagnostic) => self.reported.push(diagnostic.code()),
+                ToDriver::Started(ids) => self.started.push(ids.into_iter().map(Id::index).collect()),
+                ToDriver::WakeAt { after, ticket } => self.timers.push((after, ticket)),
+                ToDriver::Unsubscribe { grace, ticket, .. } => self.leaving.push((grace, ticket)),
+                ToDriver::Report(diagnostic) => self.reported.push(diagnostic.code()),
                 other => panic!("{other:?}"),
             }
         }

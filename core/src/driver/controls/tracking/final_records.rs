@@ -9,7 +9,7 @@ use core::mem;
 use core::time::Duration;
 
 use super::{BATCH, Update};
-use crate::driver::controls::Source;
+use crate::driver::controls::GateSource;
 use crate::driver::controls::io::{Io, Tag};
 use crate::driver::controls::script::Response;
 use crate::driver::message::Fault;
@@ -73,7 +73,7 @@ impl FinalRecords {
     }
 
     /// Acknowledges, reports and records a cancelled job that has not started.
-    pub(crate) fn skip(&mut self, source: &Arc<Source>, delivery: &Delivery, io: &mut Io<'_>) {
+    pub(crate) fn skip(&mut self, source: &Arc<GateSource>, delivery: &Delivery, io: &mut Io<'_>) {
         let _ = io.engine.skip_cancelled(io.now, delivery.delivery, false);
         if let Some(record) = Update::of(source, delivery, Cancelled) {
             io.report(source.cancelled(record.id, "it is skipped"));
@@ -82,7 +82,7 @@ impl FinalRecords {
     }
 
     /// Dead-letters and records a job that has arrived without an attempt left.
-    pub(crate) fn dead_letter(&mut self, source: &Arc<Source>, delivery: &Delivery, io: &mut Io<'_>) {
+    pub(crate) fn dead_letter(&mut self, source: &Arc<GateSource>, delivery: &Delivery, io: &mut Io<'_>) {
         if io.engine.settle(io.now, delivery.delivery, Verdict::Reject { reason: "deliveries".into() }, false).is_ok() {
             let (attempt, text) = (delivery.attempt - 1, "the delivery limit was reached".into());
             self.queued.extend(Update::of(source, delivery, Dead).map(|of| Update { attempt, text, ..of }));
@@ -92,7 +92,7 @@ impl FinalRecords {
     /// Snoozes and records a job that has not started. Returns whether the consumer still had it.
     pub(crate) fn snooze(
         &mut self,
-        source: &Arc<Source>,
+        source: &Arc<GateSource>,
         delivery: &Delivery,
         wait: Duration,
         io: &mut Io<'_>,
@@ -103,7 +103,7 @@ impl FinalRecords {
     }
 
     /// Returns a job to its tenant queue, and records a long wait.
-    pub(crate) fn put_back(&mut self, source: &Arc<Source>, delivery: &Delivery, wait: Duration, io: &mut Io<'_>) {
+    pub(crate) fn put_back(&mut self, source: &Arc<GateSource>, delivery: &Delivery, wait: Duration, io: &mut Io<'_>) {
         if wait >= LONG_WAIT && io.engine.is_in_flight(delivery.delivery) {
             self.queued.extend(Update::of(source, delivery, Waiting).map(|record| Update { wait, ..record }));
         }

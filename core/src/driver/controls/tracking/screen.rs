@@ -4,7 +4,7 @@ use alloc::collections::{BTreeSet, VecDeque};
 use core::time::Duration;
 
 use super::{BATCH, mark_queries};
-use crate::driver::controls::Source;
+use crate::driver::controls::GateSource;
 use crate::driver::controls::io::{GateTag, Io, Tag};
 use crate::driver::controls::waiting::Waiting;
 use crate::id::{BrokerId, DeliveryId};
@@ -29,7 +29,7 @@ impl Screen {
         &mut self,
         waiting: &VecDeque<Waiting>,
         reserved: usize,
-        source: &Source,
+        source: &GateSource,
         io: &mut Io<'_>,
     ) -> usize {
         let now = io.now.mono;

@@ -14,7 +14,7 @@ fn abandoned_timers_do_not_accumulate() {
         drop(client.inbox().timer(after));
         front.take(Waker::noop());
         for message in mem::take(&mut front.taken) {
-            let Message::WakeAt { ticket, .. } = message else { panic!("{message:?}") };
+            let ToDriver::WakeAt { ticket, .. } = message else { panic!("{message:?}") };
             front.wake_at(Mono(n), ticket);
         }
         assert!(front.timers.len() < 3, "{}", front.timers.len());

@@ -107,7 +107,7 @@ impl Front {
         now: Now,
         (delivery, mut decision): (DeliveryId, Decision),
         has_returned: bool,
-        tell: bool,
+        confirm: bool,
     ) -> Result<(), Stale> {
         if let Some(gates) = &mut self.gates {
             decision = gates.settle(delivery, decision, has_returned);
@@ -115,14 +115,14 @@ impl Front {
         match decision {
             Decision::Verdict(verdict) => {
                 self.handlers.on_verdict(engine, delivery, &verdict);
-                engine.settle(now, delivery, verdict, tell)
+                engine.settle(now, delivery, verdict, confirm)
             }
             Decision::Skip => {
                 self.handlers.on_verdict(engine, delivery, &Verdict::Done);
-                engine.skip_cancelled(now, delivery, tell)
+                engine.skip_cancelled(now, delivery, confirm)
             }
-            Decision::Snooze(after) => engine.snooze(now, delivery, after, tell),
-            Decision::Pause(_) => engine.settle(now, delivery, UNSTARTED, tell),
+            Decision::Snooze(after) => engine.snooze(now, delivery, after, confirm),
+            Decision::Pause(_) => engine.settle(now, delivery, UNSTARTED, confirm),
         }
     }
 

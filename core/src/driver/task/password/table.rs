@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::task::Context;
 
-use super::{BrokerFiles, FILE_INTERVAL, Password, SETTING, Source, parse};
+use super::{BrokerFiles, FILE_INTERVAL, Password, Provider, SETTING, parse};
 use crate::config::{ConfigError, Credentials, Endpoint};
 use crate::driver::secret_file::SecretFile;
 use crate::engine::Engine;
@@ -36,11 +36,11 @@ impl Passwords {
             CredentialsSource::File { user, path } if !path.is_dir() => {
                 let file = SecretFile::open(SETTING, path)?;
                 let current = Some(Arc::new(parse(user, &file)?));
-                let source = Source::File { user: user.clone(), file, folder: None, read_at: None };
+                let source = Provider::File { user: user.clone(), file, folder: None, read_at: None };
                 Some(Password { current, ..Password::new(source, FILE_INTERVAL, None) })
             }
             CredentialsSource::Callback { callback, every } => {
-                Some(Password::new(Source::Callback(callback.clone()), *every, None))
+                Some(Password::new(Provider::Callback(callback.clone()), *every, None))
             }
             CredentialsSource::File { .. } | CredentialsSource::BrokerCallback { .. } => None,
         };
@@ -110,12 +110,12 @@ fn of_broker(source: &CredentialsSource, address: &Endpoint, name: &Endpoint) ->
     let (source, every) = match source {
         CredentialsSource::File { user, path } => {
             let (file, folder) = (SecretFile::unread(SETTING, path), Some(BrokerFiles::new(path, address, name)));
-            (Source::File { user: user.clone(), file, folder, read_at: None }, FILE_INTERVAL)
+            (Provider::File { user: user.clone(), file, folder, read_at: None }, FILE_INTERVAL)
         }
         CredentialsSource::BrokerCallback { callback, every } => {
-            (Source::Callback(callback.for_broker(name.clone())), *every)
+            (Provider::Callback(callback.for_broker(name.clone())), *every)
         }
-        CredentialsSource::Callback { callback, every } => (Source::Callback(callback.clone()), *every),
+        CredentialsSource::Callback { callback, every } => (Provider::Callback(callback.clone()), *every),
     };
     Password::new(source, every, Some(address.clone()))
 }

@@ -14,7 +14,7 @@ use std::io;
 use super::{Driver, Setup, YieldPolicy};
 use crate::config::Config;
 use crate::driver::client::{Client, Error, Stopped};
-use crate::driver::message::{Completion, Message as Said};
+use crate::driver::message::{Completion, ToDriver};
 use crate::driver::testing::fake::{FakeNet, FakeStream, Wakes, answer};
 use crate::engine::Incarnation;
 use crate::op::{OpError, Send, Settled, Stored, Sub, Verdict};
@@ -404,7 +404,7 @@ fn the_driver_stays_wakeable_while_a_lone_message_is_handled() {
     for busy in [false, true] {
         let (bench, client) = delivered_alone(|client| {
             if busy {
-                drop(client.inbox().push_with_ticket(Said::Inspect));
+                drop(client.inbox().push_with_ticket(ToDriver::Inspect));
             }
         });
         let _sent = sending(&client, Policy::AtLeastOnce);
@@ -522,8 +522,12 @@ fn undelivered_messages_are_released_when_a_subscription_ends() {
     assert_eq!(delivery.entry().seq, 1);
 
     let done = || crate::driver::message::Decision::Verdict(Verdict::Done);
-    let settle =
-        |ticket| Said::Settle { delivery: delivery.delivery, decision: done(), in_runner: None, ticket: Some(ticket) };
+    let settle = |ticket| ToDriver::Settle {
+        delivery: delivery.delivery,
+        decision: done(),
+        in_runner: None,
+        ticket: Some(ticket),
+    };
     let mut receipt = client.inbox().push_with_ticket(settle);
     assert!(poll(&mut receipt).is_pending());
     bench.settle();
@@ -574,9 +578,9 @@ fn verdicts_whose_receipts_were_dropped_share_an_acknowledgement() {
 fn a_timer_is_answered_when_its_time_is_over() {
     let (mut bench, client) = ready();
     let late = Duration::from_millis(700);
-    let mut late = client.inbox().push_with_ticket(|ticket| Said::WakeAt { after: late, ticket });
+    let mut late = client.inbox().push_with_ticket(|ticket| ToDriver::WakeAt { after: late, ticket });
     let soon = Duration::from_millis(300);
-    let mut soon = client.inbox().push_with_ticket(|ticket| Said::WakeAt { after: soon, ticket });
+    let mut soon = client.inbox().push_with_ticket(|ticket| ToDriver::WakeAt { after: soon, ticket });
     bench.settle();
     bench.world.advance(Duration::from_millis(299));
     bench.settle();

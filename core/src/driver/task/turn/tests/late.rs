@@ -73,7 +73,7 @@ fn wakeups_after_a_suspension_do_not_fire_timers_before_sockets_are_read() {
     // The alarm is heard first, and applications speak before the runtime has looked at its sockets.
     bench.world.advance(Duration::from_secs(60));
     for _ in 0..5 {
-        drop(client.inbox().push_with_ticket(Said::Inspect));
+        drop(client.inbox().push_with_ticket(ToDriver::Inspect));
         assert!(bench.turn().is_pending());
     }
     serve(&wire, &mut bench.entries);

@@ -115,10 +115,6 @@ pub(crate) struct Controlled {
 }
 
 impl Controlled {
-    pub(super) fn signals(&self) -> &Signals {
-        &self.signals
-    }
-
     pub(super) fn is_tracked(&self) -> bool {
         self.settings.track.is_some()
     }

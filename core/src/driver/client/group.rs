@@ -86,44 +86,21 @@ use crate::sync::Arc;
 pub struct Group {
     topic: Topic,
     name: Arc<str>,
-    start: Start,
+    /// The subscription without the settings of `handlers`, or the error of an invalid topic.
+    sub: Result<Sub, Error>,
     handlers: Handlers,
-    claim_after: Option<Duration>,
-    claim_period: Option<Duration>,
-    max_deliveries: Option<u32>,
-    retry: Option<(Duration, Duration)>,
-    dedupe: Option<Duration>,
-    mode: Mode,
-    order: Order,
-    on_retry: Retry,
-    per_key: Option<u32>,
     controls: Settings,
 }
 
 impl Group {
     pub(crate) fn new(topic: Topic, name: &str) -> Self {
-        Self {
-            topic,
-            name: name.into(),
-            start: Start::default(),
-            handlers: Handlers::default(),
-            claim_after: None,
-            claim_period: None,
-            max_deliveries: None,
-            retry: None,
-            dedupe: None,
-            mode: Mode::default(),
-            order: Order::default(),
-            on_retry: Retry::default(),
-            per_key: None,
-            controls: Settings::default(),
-        }
+        let sub = topic.spec().map(|spec| Sub::new(spec, name));
+        Self { topic, name: name.into(), sub, handlers: Handlers::default(), controls: Settings::default() }
     }
 
     /// Sets where a new group starts reading. An existing group keeps its position. Default: [`Start::Oldest`].
-    pub fn start(mut self, start: Start) -> Self {
-        self.start = start;
-        self
+    pub fn start(self, start: Start) -> Self {
+        self.edit(|sub| sub.start = start)
     }
 
     /// Sets the maximum number of messages that are fetched or requested but not yet settled.
@@ -229,9 +206,8 @@ impl Group {
     ///
     /// A consumer that was suspended for longer has its messages handled twice. In a shared group, its acknowledgements
     /// of them still count, but its retries and rejections do not.
-    pub fn claim_after(mut self, silence: Duration) -> Self {
-        self.claim_after = Some(silence);
-        self
+    pub fn claim_after(self, silence: Duration) -> Self {
+        self.edit(|sub| (sub.claim_idle, sub.lease_ttl) = (silence, Some(silence)))
     }
 
     /// Sets how often this consumer looks for messages to [claim](Self::claim_after). Default: 5 s.
@@ -241,9 +217,8 @@ impl Group {
     /// A period above 5 s also slows the polls for released messages, which otherwise reach an idle consumer within a
     /// second. Replayed dead letters, and entries that `XNACK` (Redis 8.8) left without an owner, are found with the
     /// next scan at the latest. Each period varies by up to 20%.
-    pub fn claim_period(mut self, period: Duration) -> Self {
-        self.claim_period = Some(period);
-        self
+    pub fn claim_period(self, period: Duration) -> Self {
+        self.edit(|sub| sub.claim_period = period)
     }
 
     /// Sets how many times a message is delivered, including the first attempt, before it is dead-lettered. Default: 5.
@@ -255,9 +230,8 @@ impl Group {
     /// that was delivered twice without being settled may be what crashes its consumer. A client runs only one
     /// such message at a time, so that one poison message does not take others to the dead letters. From 3 deliveries on,
     /// it also starts no other job during the last attempt after a crash, for up to the handler's timeout.
-    pub fn max_deliveries(mut self, deliveries: u32) -> Self {
-        self.max_deliveries = Some(deliveries);
-        self
+    pub fn max_deliveries(self, deliveries: u32) -> Self {
+        self.edit(|sub| sub.max_deliveries = deliveries)
     }
 
     /// Sets how long a handler may run before it is cancelled and its message is retried. Default: 25 s.
@@ -273,9 +247,8 @@ impl Group {
     ///
     /// Each retry waits a random time between half and all of its delay, so that messages that failed together spread
     /// out. It returns some milliseconds after it is due, or up to 1.5 s late if its consumer has died.
-    pub fn retry(mut self, base: Duration, cap: Duration) -> Self {
-        self.retry = Some((base, cap));
-        self
+    pub fn retry(self, base: Duration, cap: Duration) -> Self {
+        self.edit(|sub| (sub.retry_base, sub.retry_cap) = (base, cap))
     }
 
     /// Skips a message if this group has handled its id within `window`. Default: off. Use the same value in all
@@ -292,9 +265,8 @@ impl Group {
     ///
     /// Deduplication never loses a message. A copy in flight delays the others only while its consumer is alive, and a
     /// failed or dead-lettered message does not count as handled.
-    pub fn dedupe(mut self, window: Duration) -> Self {
-        self.dedupe = Some(window);
-        self
+    pub fn dedupe(self, window: Duration) -> Self {
+        self.edit(|sub| sub.dedupe = Some(window))
     }
 
     /// Makes partitions exclusive: each partition of each broker is leased to one consumer at a time. All consumers of
@@ -311,9 +283,8 @@ impl Group {
     ///   had already fetched there. This takes at most one lease, and causes no stall warning.
     /// - Reads are not fenced on the broker. A read that is delayed for longer than a lease can take messages after a
     ///   handover. The new owner claims them with its next scan, and handles them late.
-    pub fn partitioned(mut self) -> Self {
-        self.mode = Mode::Partitioned;
-        self
+    pub fn partitioned(self) -> Self {
+        self.edit(|sub| sub.mode = Mode::Partitioned)
     }
 
     /// Handles the messages of each key, or of each partition, one at a time in the order in which they were stored.
@@ -321,25 +292,20 @@ impl Group {
     ///
     /// Order holds within one broker. While the fleet is stable, all messages of a key are stored on the same broker.
     /// By default, later messages overtake one that is retried; see [`on_retry`](Self::on_retry).
-    pub fn order(mut self, order: Order) -> Self {
-        self.order = order;
-        if order != Order::None {
-            self.mode = Mode::Partitioned;
-        }
-        self
+    pub fn order(self, order: Order) -> Self {
+        let group = if order == Order::None { self } else { self.partitioned() };
+        group.edit(|sub| sub.order = order)
     }
 
     /// Sets whether later messages overtake a retried message ([`Retry::Requeue`], the default), or its key or
     /// partition waits for it ([`Retry::Block`]).
-    pub fn on_retry(mut self, what: Retry) -> Self {
-        self.on_retry = what;
-        self
+    pub fn on_retry(self, what: Retry) -> Self {
+        self.edit(|sub| sub.retry = what)
     }
 
     /// Limits how many messages of one key this consumer handles at once, at least 1. Default: no limit.
-    pub fn per_key(mut self, messages: u32) -> Self {
-        self.per_key = Some(messages);
-        self
+    pub fn per_key(self, messages: u32) -> Self {
+        self.edit(|sub| sub.per_key = Some(messages))
     }
 
     /// Sets how long running handlers may continue after [`Stopper::stop`](super::run::Stopper::stop). Default: 10 s.
@@ -380,18 +346,15 @@ impl Group {
 
     /// Builds the engine's description of this subscription.
     pub(crate) fn sub(&self, in_flight: u32) -> Result<Sub, Error> {
-        let mut sub = Sub::new(self.topic.spec()?, &self.name);
-        sub.start = self.start;
-        sub.in_flight = in_flight;
-        sub.claim_idle = self.claim_after.unwrap_or(sub.claim_idle);
-        sub.lease_ttl = self.claim_after;
-        sub.claim_period = self.claim_period.unwrap_or(sub.claim_period);
-        sub.max_deliveries = self.max_deliveries.unwrap_or(sub.max_deliveries);
-        sub.handler_timeout = self.handlers.timeout.unwrap_or(sub.handler_timeout);
-        sub.dedupe = self.dedupe;
-        (sub.mode, sub.order, sub.retry, sub.per_key) = (self.mode, self.order, self.on_retry, self.per_key);
-        (sub.retry_base, sub.retry_cap) = self.retry.unwrap_or((sub.retry_base, sub.retry_cap));
-        Ok(sub)
+        let sub = self.sub.clone()?;
+        Ok(Sub { in_flight, handler_timeout: self.handlers.timeout.unwrap_or(sub.handler_timeout), ..sub })
+    }
+
+    fn edit(mut self, change: impl FnOnce(&mut Sub)) -> Self {
+        if let Ok(sub) = &mut self.sub {
+            change(sub);
+        }
+        self
     }
 
     pub(super) fn run_plan(&self) -> Plan {
@@ -460,7 +423,7 @@ impl Subscription {
     /// [`next`](Self::next) does not mean that the topic is empty.
     #[must_use]
     pub fn has_waiting(&self) -> bool {
-        self.jobs.origin.controls.as_ref().is_some_and(|controls| controls.signals().is_holding())
+        self.jobs.origin.controls.as_ref().is_some_and(|controls| controls.signals.is_holding())
     }
 
     /// Leaves the group. Prefetched messages are released immediately, and you have `grace` to settle the jobs that you

@@ -64,7 +64,7 @@ impl Origin {
 
     /// Whether the subscription's gate has asked the handler of `delivery` to stop.
     pub(super) fn is_interrupted(&self, delivery: DeliveryId) -> bool {
-        self.controls.as_ref().is_some_and(|controls| controls.signals().is_interrupted(delivery))
+        self.controls.as_ref().is_some_and(|controls| controls.signals.is_interrupted(delivery))
     }
 
     pub(in crate::driver) fn failures(&self) -> u32 {

@@ -67,7 +67,7 @@ impl Shared {
 impl Gates {
     pub(in crate::driver) fn new(engine: &Engine, now: Mono) -> Self {
         let rng = Rng::new(Seed::from_u64(fnv1a(engine.client_name().as_bytes())), Purpose::Jitter);
-        let (mut brokers, calls, reports) = (RecordBrokers::default(), Calls::new(), Reports::default());
+        let (mut brokers, calls, reports) = (RecordBrokers::default(), Calls::default(), Reports::default());
         let mutant = Mutant::CONTROLS.iter().copied().find(|mutant| engine.is_mutant(*mutant));
         brokers.update(engine, now);
         Self {

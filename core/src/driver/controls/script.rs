@@ -33,6 +33,7 @@ pub(super) struct Response {
 }
 
 /// The scripts that await a reply, each with a tag that identifies its sender. They bypass the client's send backlog.
+#[derive(Default)]
 pub(super) struct Calls {
     pending: BTreeMap<OpId, Pending>,
     finished: VecDeque<(Tag, Response)>,
@@ -45,10 +46,6 @@ struct Pending {
 }
 
 impl Calls {
-    pub(super) fn new() -> Self {
-        Self { pending: BTreeMap::new(), finished: VecDeque::new() }
-    }
-
     pub(super) fn send(&mut self, engine: &mut Engine, now: Now, broker: BrokerId, command: Command, tag: Tag) {
         let op = match tag {
             Tag::Records(_) => engine.submit_with_settlements(now, Call { broker, command }),

@@ -59,7 +59,9 @@ pub(super) struct Front {
     inbox: Arc<Mailbox>,
     fleet: Arc<FleetView>,
     taken: Vec<ToDriver>,
-    pending: Pending,
+    /// The operations that the engine has accepted and not finished. The flag marks a Redis command, as opposed to a message.
+    ops: Routes<OpId, (Ticket, Started, bool)>,
+    calls: Routes<CallId, (Ticket, Started)>,
     receipts: Receipts,
     failures: Failures,
     handlers: HandlerWatch,
@@ -92,13 +94,6 @@ pub(super) struct Front {
     turns: u64,
 }
 
-/// The operations and calls that the engine has accepted and not finished.
-struct Pending {
-    /// The flag marks a Redis command, as opposed to a message.
-    ops: Routes<OpId, (Ticket, Started, bool)>,
-    calls: Routes<CallId, (Ticket, Started)>,
-}
-
 /// A broadcast subscriber's queue, and its ticket until the subscription is established.
 struct ListenerState {
     queue: Arc<ListenerQueue>,
@@ -111,7 +106,8 @@ impl Front {
             inbox: Arc::clone(client.inbox()),
             fleet: Arc::clone(client.view()),
             taken: Vec::new(),
-            pending: Pending { ops: Routes::new(), calls: Routes::new() },
+            ops: Routes::new(),
+            calls: Routes::new(),
             receipts: Receipts::new(),
             failures: Failures::default(),
             handlers: HandlerWatch::new(options),
@@ -214,7 +210,9 @@ impl Front {
             ToDriver::Unlisten(heard) => self.unlisten(engine, now, &heard),
             ToDriver::Taken { listener, messages } => engine.taken(now, listener, messages),
             ToDriver::WakeAt { after, ticket } => self.wake_at(now.mono + after, ticket),
-            ToDriver::BeginRuns(count, ticket) => self.begin_runs(engine, now.mono, count, ticket),
+            ToDriver::BeginRuns(count, ticket) => {
+                self.completions.push(ticket, Completion::Run(engine.begin_runs(count, now.mono)))
+            }
             ToDriver::WakeAfter { since, catch_up, after, ticket } => {
                 self.wake_at(since.max(now.mono - catch_up) + after, ticket)
             }
@@ -249,7 +247,7 @@ impl Front {
         let started = self.metrics.start_send(&op, now.mono);
         let is_command = matches!(op, Op::Call(_));
         match engine.submit(now, op) {
-            Ok(id) => self.pending.ops.insert(id, (ticket, started, is_command)),
+            Ok(id) => self.ops.insert(id, (ticket, started, is_command)),
             Err(rejected) => self.refuse(now, ticket, started, rejected.why),
         }
     }
@@ -259,7 +257,7 @@ impl Front {
         match engine.ask(now, ask) {
             Ok(id) => {
                 trace.into_iter().for_each(|trace| engine.set_call_trace(id, trace));
-                self.pending.calls.insert(id, (ticket, started));
+                self.calls.insert(id, (ticket, started));
             }
             Err(rejected) => self.refuse(now, ticket, started, rejected.why),
         }
@@ -377,7 +375,7 @@ impl Front {
                 if result.is_err() {
                     self.count_failed(1);
                 }
-                if let Some((ticket, started)) = self.pending.calls.remove(call) {
+                if let Some((ticket, started)) = self.calls.remove(call) {
                     self.metrics.finish(started, result.is_ok(), now.mono);
                     self.completions.push(ticket, Completion::Answered(result));
                 }
@@ -421,7 +419,7 @@ impl Front {
 
     #[inline]
     fn on_done(&mut self, engine: &mut Engine, now: Now, op: OpId, result: Result<Outcome, OpError>) {
-        if let Some((ticket, started, is_command)) = self.pending.ops.remove(op) {
+        if let Some((ticket, started, is_command)) = self.ops.remove(op) {
             // A command has finished even if its reply is an error, which lookups expect for a missing key.
             if result.is_err() && !(is_command && matches!(result, Err(OpError::Refused(_)))) {
                 self.count_failed(1);

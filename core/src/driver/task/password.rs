@@ -158,10 +158,7 @@ impl Password {
     }
 
     fn report(&self, diagnostic: Diagnostic, engine: &mut Engine) {
-        engine.report(match &self.broker {
-            Some(broker) => diagnostic.with_broker(broker.clone()),
-            None => diagnostic,
-        });
+        engine.report(diagnostic.with_broker(self.broker.clone()));
     }
 }
 

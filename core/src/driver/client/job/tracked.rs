@@ -43,7 +43,7 @@ impl Job {
     /// End the work with any verdict but [`done`](Self::done), which still counts as a success. A cancelled job is then
     /// acknowledged, and one without a permit is released.
     pub async fn cancelled(&self) {
-        let signals = self.origin.controls.as_ref().map(Controlled::signals);
+        let signals = self.origin.controls.as_ref().map(|controls| &controls.signals);
         poll_fn(|cx| signals.map_or(Poll::Pending, |signals| signals.poll_interrupted(self.delivery.delivery, cx)))
             .await;
     }

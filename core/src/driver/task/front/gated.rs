@@ -4,8 +4,7 @@ use alloc::boxed::Box;
 
 use super::Front;
 use crate::driver::controls::Gates;
-use crate::driver::inbox::Ticket;
-use crate::driver::message::{Completion, ControlRequest};
+use crate::driver::message::ControlRequest;
 use crate::engine::Engine;
 use crate::time::{Mono, Now};
 
@@ -20,11 +19,6 @@ impl Front {
         gates.on_request(engine, now, request, &mut self.completions);
     }
 
-    #[cold]
-    pub(super) fn begin_runs(&mut self, engine: &mut Engine, now: Mono, count: u64, ticket: Ticket) {
-        self.completions.push(ticket, Completion::Run(engine.begin_runs(count, now)));
-    }
-
     /// Lets the gates act on what has changed. Returns whether they did, and so may have given the engine commands.
     #[inline]
     pub(in crate::driver) fn advance_gates(&mut self, engine: &mut Engine, now: Now) -> bool {
@@ -34,10 +28,9 @@ impl Front {
     #[inline(never)]
     fn advance_if_due(&mut self, engine: &mut Engine, now: Now) -> bool {
         let Some(gates) = self.gates.as_mut().filter(|gates| gates.is_due(engine, now.mono)) else { return false };
-        gates
-            .advance(engine, now, &mut self.completions)
-            .iter()
-            .for_each(|diagnostic| self.reporter.report(diagnostic));
+        for diagnostic in gates.advance(engine, now, &mut self.completions) {
+            self.reporter.report(&diagnostic);
+        }
         true
     }
 }

@@ -103,7 +103,7 @@ test('the types declare exactly the options that the bridge reads', async (t) =>
 });
 
 test("the type of an error's code has every kind of the client", () => {
-  const codes = readFileSync(`${PACKAGE}/../../core/src/driver/client/error_kind.rs`, 'utf8').match(/(?<==> ")\w+/g);
+  const codes = readFileSync(`${PACKAGE}/../../core/src/driver/error.rs`, 'utf8').match(/(?<==> ")\w+/g);
   assert.deepEqual(codes.filter((code) => !readFileSync(`${PACKAGE}/dist/errors.d.ts`, 'utf8').includes(`'${code}'`)), []);
 });
 

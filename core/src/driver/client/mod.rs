@@ -176,7 +176,7 @@ impl Client {
         FleetEvents(events)
     }
 
-    /// Returns the current brokers and the client's [counters](Stats).
+    /// Returns the current brokers and the client's [counters](crate::stats::Stats).
     ///
     /// # Errors
     ///

@@ -23,8 +23,7 @@ use alloc::format;
 pub(in crate::driver) use gates::Gates;
 pub(in crate::driver) use pair::DISCOVERY;
 pub(in crate::driver) use presence::Registration;
-pub(in crate::driver) use script::numbers;
-pub(in crate::driver) use script::word;
+pub(in crate::driver) use script::{numbers, word};
 pub(in crate::driver) use tracking::{cancelled_positions, find_cancelled};
 
 use super::settings::{Settings, Signals};

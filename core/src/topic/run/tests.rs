@@ -10,6 +10,7 @@ use super::{REPLAYED, Run, SENT, SLACK_US};
 use crate::driver::resp::{Limits, Scan};
 use crate::key;
 use crate::reply::{Entries, EntriesBuilder};
+use crate::script::Lua;
 
 const IDS: &[&str] = &[
     "55555555-5555-5555-5555-55555555abcd",
@@ -35,7 +36,8 @@ fn consumers_and_scripts_agree_on_the_run_of_an_entry() {
     require_redis!();
     let redis = Redis::start();
     let mut connection = redis.connect();
-    let library = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/src/scripts/lib/run.lua")).unwrap();
+    let file = Lua::FindJob.files().iter().find(|file| file.contains("lib/run.")).unwrap();
+    let library = std::fs::read_to_string(format!("{}/src/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
     let script =
         format!("{library} local id, run = job_of(ARGV, KEYS[1], '{ENTRY}') return {{ id, id and whole(run) }}");
     let sha1 = connection.ask(&["SCRIPT", "LOAD", &script]).remove(0);

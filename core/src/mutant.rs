@@ -342,9 +342,12 @@ impl Mutant {
                 "gone = xtrim(KEYS[1], 'MINID', '~', low, 'LIMIT', L)",
                 "gone = redis.call('XTRIM', KEYS[1], 'MAXLEN', 0)",
             ),
+            #[cfg(feature = "std")]
             Self::RequeueSkipsChosen => (Lua::Requeue, "ARGV[i])[1], true)", "ARGV[i])[1], false)"),
+            #[cfg(feature = "std")]
             Self::EndUnrecorded => (Lua::Track, "elseif may_write then", "elseif may_write and is_running then"),
             Self::TurnKept => (Lua::TakeTurns, "if served[1] then", "if false then"),
+            #[cfg(feature = "std")]
             Self::OtherPermitsIgnored => (Lua::Permits, "total = total + count", ""),
             _ => return None,
         };

@@ -172,5 +172,6 @@ pub const FREE: &str = "@free";
 /// The name of the placeholder consumer that holds the entries in tenant queues.
 pub(crate) const WAITING: &str = "@waiting";
 
-#[cfg(all(test, feature = "std"))]
+#[cfg(test)]
+#[cfg(feature = "std")]
 mod tests;

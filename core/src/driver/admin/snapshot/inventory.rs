@@ -7,7 +7,7 @@ use crate::driver::admin::Broker;
 use crate::driver::admin::queues::QueueKeys;
 use crate::driver::admin::scope::unless_refused;
 use crate::driver::client::Error;
-use crate::key::{self};
+use crate::key;
 use crate::name::is_name;
 
 /// The result of scanning a broker.

@@ -35,28 +35,28 @@ pub(super) const DIGESTS: &[&str] = &[
     "5efbde9c3f44355041ebe09b1b391a2e1ae596fb", // Tick
     "fa2d04fe14700371e46ae47182985f9438ae1911", // Trim
     "7eb5a3710af8d4fc31f5419e35e5f0d83a909666", // Waits
-    "86d77a11207c13e4c4b29f18f974c0fd43a29fef", // FreeHandled
-    "c5cfb5bb308e79c26d90d33708251bf75e6332cb", // TakeTurns
+    "affef4903f833b91504b5bf69b8ad701d079e11e", // FreeHandled
+    "6411d5c6fbc80dcb231186b4be397c33c8777b4b", // TakeTurns
     "7a42e89ebac209cc71b12894aa7a351725172a91", // CallCensus
     "dde236d86a8c69e7d6c425b1d1231c8be9ac81b8", // CheckScripts
     "0bbd18a4b4e994a8dc7ca9f8211fb8cfff172b8c", // ListCursor
     "6a95d4b8549322ba876f3c5ed18208d00b9c7548", // ListHeartbeat
     "c0c181a28fcdbce9191a62b8a2902315a4f905ee", // Listings
-    "05b67d57f816f2f7a0683bd5d9a12b30914c82a0", // Payloads
+    "1292acc753d7c54d57801c628187cd66d9906851", // Payloads
     "4c781194be1cda1ac29cb1fc873ac6d7938b5de1", // Positions
-    "16b0aadf9b937fedfd29006f8e46dfbf63c608e4", // Turn
+    "f569e5ec9fa3667fdac41e64ef2d7d18bd1c2fad", // Turn
     "e588b7bddb4d41c6564ea5bea78ccbea081c4738", // Wake
     "15d082dacbe2fd27af4b9f2f2a1abe88c8d9d2cd", // WriteProbe
     "abb419833bc676612560b829889acfbc62190d67", // CountWaiting
     "57ff76d0e6c290b13cc994d9a1b464392e6ac18c", // Expiring
-    "b1adcdff7203ecc3893abe516f7096713a75f57b", // Marked
+    "05d89a928de269924df983f70fe1bd23b5ba5d5c", // Marked
     "1ae3359818adb100629612129c850c1c6897f42f", // Permits
     "b72dcc5aa9ee8940ef4f7efd41ea62b396d66602", // Recur
     "76ea336a6e17a70b8d75753bc7673477fa1c73ef", // Refund
     "a54f34cdf027bff2bcc8c0d12cc743399c77deb4", // Tokens
-    "05035bae9dadbc0173ea4abd5a3266f81519b66d", // Track
+    "e21dfd1c2fbde91d4d195bb73d76384a57fc85ea", // Track
     "509406b6c2b857406c89a9b1b405cb249d6b73fd", // Views
-    "e885418f3b36bd9f54cfee5d07614a398966f3b3", // FindJob
+    "ca42abc21077cee93a29517649c1e4cb04db5d4a", // FindJob
     "ac80f999ac334fd75076036884e401edbb0c29da", // Added
     "84289afc3f712df1457c75c80acfcaacf6f4f1cb", // BucketPut
     "99979dbcf3bc0086241ace04aab778c33c7aa680", // CheckAcl
@@ -66,11 +66,11 @@ pub(super) const DIGESTS: &[&str] = &[
     "632b79d6cd93f2602ead9b3f28bce39a7385a347", // DeadReasons
     "77a371530f2c69f3ae952953c4b8842530cb49c0", // DelayedPut
     "923fe5b51e3a1f544e22cf2fe3f016d207a72802", // DeleteEntries
-    "4178fb0744a30cc9035f962ea41ca723884b3a60", // EndSkipped
+    "da0abe3e675c4bfde11159732d336fb37078a194", // EndSkipped
     "55e424e9cccb350acb70c6f88a617c39b36885a2", // Failures
     "d8457482233fb4c7702c4c1dedfb0a5dc5000c15", // HandledGet
     "c1eb5addba9fcf8bfa2894200d322a071247e80d", // HandledPut
-    "9f154ffdb2717346d24f4ab4d4406856164bae40", // JobsPage
+    "efe3fe7523312ea24adbf2473575703dcb869aa0", // JobsPage
     "439fdb489fe4a53a471efeb1c1e99fefc88c8035", // Lag
     "ccda9bd2f542f72bc4e8bfc1efe1ac628256f6ae", // LastBefore
     "6ee3e171b1fdbd789c41d0d1478cafd956adf596", // Mark
@@ -83,20 +83,20 @@ pub(super) const DIGESTS: &[&str] = &[
     "284016890ddec22bfde27c0b4aa34edda4a71334", // QueuePage
     "65418745c3a157608e6c68db290d52e4b3e68ab1", // QueueRemove
     "0e6d54535b604da8fb795608410e9fde95db7b05", // RecordsGet
-    "a64e8a5963d1bcf9dc245deb8711ede14b7951d9", // RecordsPut
+    "8565fc09ebb517be159db0eaa23398f6a566a4b2", // RecordsPut
     "6d656dd3d868955f391b516e257299756a078767", // ReleaseBacklog
-    "4034054e5febc39706e99b9dc9c131ab1be5422a", // RemoveBacklog
+    "e3e9ccfa8ca6fbcbedddefa66e3834f9743f56f9", // RemoveBacklog
     "473cea07f583c796ca00f4c1a27e30a23d11ed44", // ReorderLock
     "d4bbddc4d36452273d9e8f0138191b4ab561af35", // Requests
-    "a5f7a5e5378dd156af2dc908406ba81336bb70f2", // Requeue
+    "eeb16f3632d9b0d5a610257c23eae4741552b301", // Requeue
     "2dd286778728c37ba920b7c2d2fd8c00e700f20d", // RetryOrigins
     "dc1c9c37ff069e668b446d41c7c6f7874482ea92", // Roster
-    "bbe4e5c2e16791c0a8be8fdccf12d8e4d7850999", // RunNow
+    "007a8084905c8c5b960d536879ab2c9a90b918d5", // RunNow
     "880e7b69ec7e3c181cc3852e595efcd48162dc5d", // ScanDatabase
-    "552300a7ed0e6d12ae5e1558e0273d285f9ccff3", // TakeBacklog
-    "550f9d555e945fe9afb955df07a6c81f7aece4bd", // Tenants
+    "7fac18030dfc48146dc8db51f457ac783277befa", // TakeBacklog
+    "607a22a629e0d1ddec880abc958ecce33641ba15", // Tenants
     "ab71efc61f73c80011864061e5f33914ab1cc991", // TopicSettings
     "aa46643736c0a5755cbd7e9258ab21119c44e31f", // Unlock
     "96fe8ca98d0864030e78c635c53f5a86bb49d955", // UnmarkShutdown
-    "efc60b37040fe53efae80bdaa842c88a6022f7f4", // Walk
+    "ba9d405f44a1d6f9058e580d8b0e94c65dc14ee9", // Walk
 ];

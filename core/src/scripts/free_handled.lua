@@ -1,5 +1,4 @@
 -- Deletes the handled entries that trimming cannot reach, because an older entry waits in a tenant queue.
--- Needs lib/namespace.lua, lib/memory.lua, lib/padded.lua and lib/payload_trim.lua.
 -- KEYS: the ids that were taken while other tenants waited, scored by their time in ms; their stream; for a partition,
 -- the group registry and the meta key.
 -- ARGV: the least time to keep a handled entry, in ms.

@@ -1,4 +1,4 @@
--- Reads entries again, with the payloads that they refer to. Needs lib/payload.lua.
+-- Reads entries again, with the payloads that they refer to.
 -- KEYS: the stream. ARGV: its name for the reply, then entry ids.
 -- Reply: {how many of the ids were read, the entries that still exist as XREAD returns them}.
 local entries, count, bytes = {}, 0, 0

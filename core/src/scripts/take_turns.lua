@@ -1,6 +1,4 @@
 -- Puts entries back into their tenant queues, sorts new ones, and takes entries from the tenants whose turn it is.
--- Needs lib/namespace.lua, lib/memory.lua, lib/fold.lua, lib/payload.lua, lib/tenant_queues.lua and
--- lib/tenant_sort.lua.
 -- KEYS: the start of the names of the group's tenant keys, partition 0.
 -- ARGV: topic, group, consumer, its rule; its limits per tenant as any text, with which it counts deliveries itself;
 -- the number of streams or 0 in an exclusive group; the most entries to take in all, and from one tenant; the streams

@@ -1,4 +1,3 @@
--- Needs lib/turn_record.lua.
 -- KEYS: the group's turn record and wake-up list, the topic's registry and metadata, the drain mark,
 -- and the retry streams.
 -- ARGV: the group; the milliseconds of a turn, of a watcher's term, and that the keys live; 1 to raise the alarm;

@@ -1,5 +1,4 @@
 -- Records the end of the newest jobs that a group's reset will skip, if they could have an outdated record.
--- Needs lib/padded.lua, lib/run.lua and lib/ended.lua.
 -- KEYS: the topic's endings, a partition, its retry stream, the items and the bodies of its retry bucket.
 -- ARGV: group, the last entry id to skip, the most entries to read from each place. Reply: 1.
 local group, last, most = ARGV[1], ARGV[2], tonumber(ARGV[3])

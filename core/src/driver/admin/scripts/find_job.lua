@@ -1,5 +1,5 @@
 -- Reads what this broker knows about a job in one group: its records, and the copies of its message that are not
--- settled. Needs lib/namespace.lua, lib/memory.lua, lib/padded.lua and lib/run.lua.
+-- settled.
 -- KEYS: partition 0, the topic's meta key.
 -- ARGV: topic, group, id; within how many ms a retry must be due to be found, 0, or 'all' before a cancellation; the
 -- step and the position at which to continue, 0 and '' at first; how much backlog to read: 'none', 'near' or 'all'.

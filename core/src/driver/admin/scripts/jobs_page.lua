@@ -1,4 +1,4 @@
--- Reads the next jobs of a stream or a retry bucket, and shortens them on the server. Needs lib/padded.lua.
+-- Reads the next jobs of a stream or a retry bucket, and shortens them on the server.
 -- KEYS: a stream, or a retry bucket's items and bodies.
 -- ARGV: the kind ('unread', 'released', 'running' or 'retry'), the group, 1 if Flota wrote the entries, the cursor; the
 -- most jobs and bytes to examine, the most bytes of a value; then the ids to return, if not all.

@@ -1,4 +1,4 @@
--- Stores job records that a drain has read on another broker. Needs lib/run.lua and lib/record.lua.
+-- Stores job records that a drain has read on another broker.
 -- KEYS: one key for each field: a job's records, or a topic's endings.
 -- ARGV: how far this clock is ahead of the source's in ms; then each field and value; then the ceiling of runs.
 -- Reply: 1.

@@ -1,4 +1,4 @@
--- Removes entries whose copies are stored on another broker. Needs lib/payload_trim.lua.
+-- Removes entries whose copies are stored on another broker.
 -- KEYS: a stream. ARGV: 1 to delete the entries, the number of groups that acknowledge them, the groups, then the ids.
 -- Reply: 1.
 local first_id = 3 + tonumber(ARGV[2])

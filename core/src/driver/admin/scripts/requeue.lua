@@ -1,5 +1,4 @@
 -- Moves entries to the end of their stream, unless every group has read them.
--- Needs lib/clock.lua, lib/fold.lua and lib/padded.lua.
 -- KEYS: a stream. ARGV: an id after which the entries with the same keys follow them, or '', then the ids.
 -- Reply: the ids of the copies.
 local stream, now = KEYS[1], now_ms()

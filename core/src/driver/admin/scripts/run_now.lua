@@ -1,4 +1,4 @@
--- Ends the delay of a retry or a scheduled message. Needs lib/fold.lua and lib/clock.lua.
+-- Ends the delay of a retry or a scheduled message.
 -- KEYS: a bucket's items, bodies and index; the stream that its messages move to; the drain mark.
 -- ARGV: the partition, the item, 1 for a retry, and the margin of a drain in ms.
 -- Reply: 1, or 0 if the item has left the bucket.

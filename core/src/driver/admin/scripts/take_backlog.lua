@@ -1,5 +1,4 @@
 -- Takes the next page of unfinished entries for a drain, without counting a delivery.
--- Needs lib/foreign.lua and lib/padded.lua.
 -- KEYS: a partition or a retry stream.
 -- ARGV: the drain's consumer name, the last id of the previous page, entries, bytes, the idle time in milliseconds
 -- after which a pending entry is taken from its consumer, then the groups.

@@ -1,4 +1,4 @@
--- Lists the largest tenant queues of an index. Needs lib/namespace.lua, lib/clock.lua and lib/tenant_queues.lua.
+-- Lists the largest tenant queues of an index.
 -- KEYS: the start of the names of the group's tenant keys, partition 0.
 -- ARGV: topic, group, the index, the most tenants, and the most whose age is read.
 -- Reply: {{name, entries, 1 if it waits for a limit, the age of its next message in ms or -1}...}.

@@ -1,4 +1,4 @@
--- Sorts one page of SCAN by type, so that a drain needs a single walk. Needs lib/namespace.lua.
+-- Sorts one page of SCAN by type, so that a drain needs a single walk.
 -- KEYS: the store id. ARGV: a cursor.
 -- Reply: the next cursor; the streams, sorted sets, lists and other namespaces' store ids, without the client's
 -- namespace; and whether the page has job records, and deduplication records.

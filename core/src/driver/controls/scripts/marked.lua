@@ -1,4 +1,4 @@
--- Finds the runs that are cancelled. Needs lib/marks.lua.
+-- Finds the runs that are cancelled.
 -- KEYS: the topic's cancel marks. ARGV: group, and one text with "ID RUN " for each job.
 -- Reply: as that of track.lua.
 local reply = { 0 }

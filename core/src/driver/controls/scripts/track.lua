@@ -1,5 +1,4 @@
 -- Writes job records, and finds the running jobs that were cancelled.
--- Needs lib/namespace.lua, lib/memory.lua, lib/run.lua, lib/record.lua and lib/marks.lua.
 -- KEYS: the topic's cancel marks, then one record for each job.
 -- ARGV: group, the ceiling of runs, the number of ready brokers, the time of this call in microseconds; then for each
 -- job "RUN LIFETIME STATE ATTEMPT PROGRESS", and its result or error. The lifetime is in ms.

@@ -478,23 +478,23 @@ impl Engine {
     /// Applies the application's verdict to a delivery. Settle every delivery: it counts against `in_flight` until
     /// then.
     ///
-    /// If `tell` is `true`, an [`Event::Settled`] later reports the result on the broker.
+    /// If `confirm` is `true`, an [`Event::Settled`] later reports the result on the broker.
     ///
     /// # Errors
     ///
     /// The delivery is already settled, or the engine has released it.
-    pub fn settle(&mut self, now: Now, delivery: DeliveryId, verdict: Verdict, tell: bool) -> Result<(), Stale> {
+    pub fn settle(&mut self, now: Now, delivery: DeliveryId, verdict: Verdict, confirm: bool) -> Result<(), Stale> {
         self.with(now, |engine, _| {
             if engine.lists.holds(delivery) {
                 let (lists, mut cx) = engine.lend_lists();
-                return lists.settle(delivery, verdict, tell, &mut cx);
+                return lists.settle(delivery, verdict, confirm, &mut cx);
             }
             if engine.servers.holds(delivery) {
                 let (servers, mut cx) = engine.lend_servers();
-                return servers.settle(delivery, &verdict, tell, &mut cx);
+                return servers.settle(delivery, &verdict, confirm, &mut cx);
             }
             let (consumers, mut cx) = engine.lend_consumers();
-            consumers.settle(delivery, verdict, tell, &mut cx)
+            consumers.settle(delivery, verdict, confirm, &mut cx)
         })
     }
 

@@ -80,7 +80,7 @@ pub enum Event {
     },
     /// A message to handle. The application must pass a verdict to [`Engine::settle`](crate::Engine::settle).
     Delivery(Delivery),
-    /// The result of a verdict for which [`Engine::settle`](crate::Engine::settle) was called with `tell` set.
+    /// The result of a verdict for which [`Engine::settle`](crate::Engine::settle) was called with `confirm` set.
     Settled {
         /// The settled delivery.
         delivery: DeliveryId,

@@ -128,9 +128,9 @@ impl Engine {
     }
 
     /// Acknowledges a cancelled job. It does not count as handled, so a later send of its name is no duplicate.
-    pub(crate) fn skip_cancelled(&mut self, now: Now, delivery: DeliveryId, tell: bool) -> Result<(), Stale> {
+    pub(crate) fn skip_cancelled(&mut self, now: Now, delivery: DeliveryId, confirm: bool) -> Result<(), Stale> {
         self.consumers.note_skipped(delivery, true);
-        self.settle(now, delivery, Verdict::Done, tell)
+        self.settle(now, delivery, Verdict::Done, confirm)
     }
 
     /// Acknowledges and reports expired messages, which do not count as handled either.

@@ -315,16 +315,16 @@ impl World {
                     self.hear(&outputs);
                 }
             }
-            Act::Settle(pick, verdict, tell) => {
+            Act::Settle(pick, verdict, confirm) => {
                 if let Some(delivery) = pick.checked_rem(hand.len()).map(|at| hand[at]) {
-                    self.settle(delivery, verdict, tell);
+                    self.settle(delivery, verdict, confirm);
                 }
             }
             _ => unreachable!("no consumption"),
         }
     }
 
-    fn settle(&mut self, delivery: DeliveryId, roll: u32, tell: bool) {
+    fn settle(&mut self, delivery: DeliveryId, roll: u32, confirm: bool) {
         let reason = "because".into();
         let (verdict, fate) = match roll % 8 {
             0 => (Verdict::Retry { reason, after: Some(Duration::from_millis(u64::from(roll % 500))) }, Fate::Retry),
@@ -335,10 +335,10 @@ impl World {
         let entry = self.deliveries[&delivery];
         // Before the call: its outputs are checked against it.
         self.fates.entry(entry).or_default().push(fate);
-        if tell {
+        if confirm {
             self.told.push(delivery);
         }
-        let (result, outputs) = self.watched.settle(delivery, verdict, tell);
+        let (result, outputs) = self.watched.settle(delivery, verdict, confirm);
         if result.is_err() {
             self.told.retain(|told| *told != delivery);
         }

@@ -30,17 +30,17 @@ impl Engine {
 
     /// Postpones a message for `after`, like a retry that uses no attempt. A request cannot wait, so it is released.
     ///
-    /// If `tell` is `true`, an [`Event::Settled`](crate::output::Event::Settled) later reports the result on the broker.
+    /// If `confirm` is `true`, an [`Event::Settled`](crate::output::Event::Settled) later reports the result on the broker.
     ///
     /// # Errors
     ///
     /// The delivery is already settled, or the engine has released it.
-    pub fn snooze(&mut self, now: Now, delivery: DeliveryId, after: Duration, tell: bool) -> Result<(), Stale> {
+    pub fn snooze(&mut self, now: Now, delivery: DeliveryId, after: Duration, confirm: bool) -> Result<(), Stale> {
         if self.servers.holds(delivery) {
-            return self.settle(now, delivery, Verdict::Release { started: false }, tell);
+            return self.settle(now, delivery, Verdict::Release { started: false }, confirm);
         }
         self.consumers.mark_snoozed(delivery);
-        self.settle(now, delivery, Verdict::Retry { reason: "".into(), after: Some(after) }, tell)
+        self.settle(now, delivery, Verdict::Retry { reason: "".into(), after: Some(after) }, confirm)
     }
 
     /// The number of settlements that were still unconfirmed when their subscription ended. Releases are not counted.

@@ -258,8 +258,13 @@ impl Watched {
         (result, self.after())
     }
 
-    pub(super) fn settle(&mut self, id: DeliveryId, verdict: Verdict, tell: bool) -> (Result<(), Stale>, Vec<Output>) {
-        let result = self.engine.settle(self.now, id, verdict, tell);
+    pub(super) fn settle(
+        &mut self,
+        id: DeliveryId,
+        verdict: Verdict,
+        confirm: bool,
+    ) -> (Result<(), Stale>, Vec<Output>) {
+        let result = self.engine.settle(self.now, id, verdict, confirm);
         // Stale: it was given back when the grace of its subscription ended.
         assert!(self.hand.remove(&id).is_some() || result.is_err(), "{id:?} was settled twice");
         (result, self.after())

@@ -30,8 +30,10 @@ use crate::script::Lua;
 use crate::session::WarningLimit;
 use crate::time::Mono;
 
-/// Less credit than the first number is not divided among brokers. The second is the most entries in one take.
-const BATCH: [u32; 2] = [8, 256];
+/// Less credit than this is not divided among brokers.
+const MIN_BATCH: u32 = 8;
+/// The most entries in one take.
+const MAX_BATCH: u32 = 256;
 /// The most tenants that count towards a broker's turns, so that a broker with few is still visited.
 const MOST_TENANTS: u64 = 32;
 /// The virtual time of one entry of a lone tenant.
@@ -204,7 +206,7 @@ impl Consumer {
         for (_, at) in by_turn {
             let free = self.free();
             let Some(reader) = self.readers.get(at).filter(|reader| !reader.takes.is_running()) else { continue };
-            let share = free.div_ceil(wanting.max(1)).clamp(BATCH[0], BATCH[1]).min(free).min(reader.fetch.limit());
+            let share = free.div_ceil(wanting.max(1)).clamp(MIN_BATCH, MAX_BATCH).min(free).min(reader.fetch.limit());
             wanting -= u32::from(wants(reader));
             let may_send = reader.is_live() || (self.stop.is_some() && reader.session.is_ready());
             if wants(reader) && (share > 0 || reader.takes.has_unsorted || !reader.takes.resumed.is_empty()) {

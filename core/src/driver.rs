@@ -34,7 +34,7 @@ mod source;
 mod task;
 mod telemetry;
 pub(crate) mod testing;
-#[cfg_attr(not(feature = "tls-no-provider"), path = "tls/absent.rs")]
+#[cfg_attr(not(feature = "tls-no-provider"), path = "driver/tls/absent.rs")]
 mod tls;
 mod wakers;
 mod worker;

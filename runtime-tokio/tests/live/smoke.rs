@@ -80,7 +80,7 @@ fn all_patterns_work_with_all_restrictions_at_once() {
 
 #[test]
 fn the_documented_acl_is_enough() {
-    let page = include_str!("../../../../docs/managed-servers.md");
+    let page = include_str!("../../../docs/managed-servers.md");
     let rules = page.split("ACL SETUSER flota on >PASSWORD").nth(2).unwrap();
     all_patterns(Restriction::acl(rules.split("```").next().unwrap()));
 }

@@ -3,7 +3,7 @@
 //! A script that runs by `EVAL` is sent as text each time, so it must be short or rare. One that runs by `EVALSHA` is repeated
 //! after `NOSCRIPT`, so its caller must allow for later commands that overtake it.
 //!
-//! After a change to a row or to a Lua file, `FLOTA_BLESS=1 .ci/quick` rewrites the digests.
+//! After a change to a row or to a Lua file, `.ci/quick scripts` rewrites the digests.
 
 use bytes::Bytes;
 

@@ -23,7 +23,7 @@ fn digests_match_the_scripts() {
     let (head, _) = stored.split_once("&[\n").unwrap();
     let expected = format!("{head}&[\n{}];\n", Lua::ALL.iter().map(line).collect::<String>());
     if stored != expected {
-        assert!(env::var_os("FLOTA_BLESS").is_some(), "a script has changed; run `FLOTA_BLESS=1 .ci/quick`");
+        assert!(env::var_os("FLOTA_BLESS").is_some(), "a script has changed; run `.ci/quick scripts`");
         fs::write(path, expected).unwrap();
     }
 }

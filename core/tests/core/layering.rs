@@ -49,7 +49,7 @@ const ENTRY_METHODS: &[(&str, &str)] = &[("admin", "admin"), ("recur", "recurrin
 
 /// What each name in the driver's root stands for, relative to that root. The name of a glob import is `*`.
 static DRIVER_EXPORTS: LazyLock<BTreeMap<&str, Vec<&str>>> = LazyLock::new(|| {
-    let tokens = tokens(include_str!("../../src/driver/mod.rs"));
+    let tokens = tokens(include_str!("../../src/driver.rs"));
     let mut exports = BTreeMap::new();
     for at in (0..tokens.len()).filter(|at| tokens[*at] == "use") {
         for (name, path) in use_tree(&mut &tokens[at + 1..], Vec::new()) {
@@ -110,7 +110,7 @@ fn read_sources(folder: &Path, parent: &[String], files: &mut Vec<(Vec<String>, 
     for entry in fs::read_dir(folder).expect("a source folder") {
         let path = entry.expect("a directory entry").path();
         let name = path.file_stem().and_then(|name| name.to_str()).expect("a UTF-8 file name");
-        let module: Vec<String> = parent.iter().cloned().chain((name != "mod").then(|| name.into())).collect();
+        let module: Vec<String> = parent.iter().cloned().chain([name.into()]).collect();
         if name == "tests" || module == ["lib"] {
             continue;
         } else if path.is_dir() {

@@ -140,7 +140,9 @@ mod tests {
     #[test]
     fn the_table_describes_exactly_the_marks_that_oracles_record() {
         let mut recorded = BTreeSet::new();
-        collect_marks(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/oracle"), &mut recorded);
+        for path in ["src/oracle.rs", "src/oracle"] {
+            collect_marks(&Path::new(env!("CARGO_MANIFEST_DIR")).join(path), &mut recorded);
+        }
         let described: Vec<&str> = DESCRIPTIONS.iter().map(|(mark, _)| *mark).collect();
         assert_eq!(described, recorded.iter().map(String::as_str).collect::<Vec<_>>());
         assert_eq!(Marks::describe("a copy was not handled"), "a duplicate was skipped");

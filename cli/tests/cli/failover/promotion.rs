@@ -49,7 +49,7 @@ fn keyed_sends_that_the_successor_lacks_are_sent_again_in_order() {
     require_redis!();
     let old = server(&[]);
     let link = DelayedLink::to(old.address, Duration::ZERO);
-    let new = replica_of(link.address);
+    let new = online_replica(&old, &link);
     let mut feed = Feed::start(&["send", "t", "--key", "k", "--broker", &list(&[&old, &new])]);
     feed.write(10);
     eventually(|| length(&new, "t"), |length| *length == 10);
@@ -159,7 +159,7 @@ fn a_producer_that_sees_only_the_demotion_or_the_death_sends_to_another_broker()
     for dies in [false, true] {
         let (mut old, other) = (server(&[]), server(&[]));
         let link = DelayedLink::to(old.address, Duration::ZERO);
-        let new = replica_of(link.address);
+        let new = online_replica(&old, &link);
         let mut feed = Feed::start(&["send", "t", "--broker", &list(&[&old, &other])]);
         link.hold();
         feed.write(20);
@@ -182,7 +182,7 @@ fn sends_that_cannot_be_stored_again_fail_the_command() {
     require_redis!();
     let old = server(&[]);
     let link = DelayedLink::to(old.address, Duration::ZERO);
-    let new = replica_of(link.address);
+    let new = online_replica(&old, &link);
     link.hold();
     let mut feed = Feed::start(&["send", "t", "-v", "--wait", "5s", "--broker", &old.address()]);
     feed.write(7);
@@ -201,7 +201,7 @@ fn a_send_that_is_interrupted_in_a_failover_resumes_before_the_lost_lines() {
     require_redis!();
     let mut old = server(&[]);
     let link = DelayedLink::to(old.address, Duration::ZERO);
-    let _new = replica_of(link.address);
+    let _new = online_replica(&old, &link);
     link.hold();
     let mut feed = Feed::start(&["send", "t", "--broker", &old.address()]);
     feed.write(7);
@@ -248,6 +248,14 @@ fn sends_that_are_repeated_after_a_timeout_are_reported() {
     only.text(&["CLIENT", "UNPAUSE"]);
     let said = feed.end().1.succeeded();
     assert!(said.json()[0]["resent"] == 1 && said.err.contains("sends_repeated"), "{said:?}");
+}
+
+/// Starts a replica behind `link`. A client counts it only once the primary lists it as online, which can be later than the
+/// replica reports the link as up.
+fn online_replica(primary: &Redis, link: &DelayedLink) -> Redis {
+    let replica = replica_of(link.address);
+    wait_for_info(primary, "state=online");
+    replica
 }
 
 fn list(servers: &[&Redis]) -> String {

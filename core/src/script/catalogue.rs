@@ -74,9 +74,10 @@ catalogue! {
         Tick: "tick";
         Trim: "trim" uses namespace, memory, clock, payload, payload_trim;
         Waits: "waits";
-        // Those of fair groups.
+        // Those of fair groups and of crowds.
         FreeHandled: "free_handled" uses namespace, memory, padded, payload, payload_trim;
         TakeTurns: "take_turns" uses namespace, memory, fold, payload, json, tenant_queues, tenant_sort;
+        Turn: "turn" uses turn_record;
     }
     // The other scripts of the engine. Those of the handshake and of list recovery must not be reordered.
     #[cfg(true)]
@@ -88,7 +89,6 @@ catalogue! {
         Listings: "listings";
         Payloads: "payloads" uses payload;
         Positions: "positions";
-        Turn: "turn" uses turn_record;
         Wake: "wake";
         WriteProbe: "write_probe";
     }

@@ -37,6 +37,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "7eb5a3710af8d4fc31f5419e35e5f0d83a909666", // Waits
     "affef4903f833b91504b5bf69b8ad701d079e11e", // FreeHandled
     "6411d5c6fbc80dcb231186b4be397c33c8777b4b", // TakeTurns
+    "f569e5ec9fa3667fdac41e64ef2d7d18bd1c2fad", // Turn
     "7a42e89ebac209cc71b12894aa7a351725172a91", // CallCensus
     "dde236d86a8c69e7d6c425b1d1231c8be9ac81b8", // CheckScripts
     "0bbd18a4b4e994a8dc7ca9f8211fb8cfff172b8c", // ListCursor
@@ -44,7 +45,6 @@ pub(super) const DIGESTS: &[&str] = &[
     "c0c181a28fcdbce9191a62b8a2902315a4f905ee", // Listings
     "1292acc753d7c54d57801c628187cd66d9906851", // Payloads
     "4c781194be1cda1ac29cb1fc873ac6d7938b5de1", // Positions
-    "f569e5ec9fa3667fdac41e64ef2d7d18bd1c2fad", // Turn
     "e588b7bddb4d41c6564ea5bea78ccbea081c4738", // Wake
     "15d082dacbe2fd27af4b9f2f2a1abe88c8d9d2cd", // WriteProbe
     "abb419833bc676612560b829889acfbc62190d67", // CountWaiting

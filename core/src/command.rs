@@ -447,6 +447,17 @@ impl Eval {
         Command::Eval(self.into(), By::Sha1)
     }
 
+    /// The call to send after an attempt that was refused or lost, and that later commands may have overtaken.
+    ///
+    /// A debounced send may then be older than the waiting message of its key, so it replaces only an earlier run of its own id.
+    pub(crate) fn repeated(mut self) -> Self {
+        if self.script == Script::Schedule && self.keys.len() == 4 {
+            self.keys.pop();
+            self.args.push("latest".into());
+        }
+        self
+    }
+
     fn args(&self, by: By, sink: &mut impl ArgSink) {
         sink.count(3 + self.keys.len() + self.args.len());
         match by {

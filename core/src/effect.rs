@@ -20,7 +20,7 @@ pub(crate) use self::route::{
 use crate::command::Command;
 use crate::config::{Config, Endpoint};
 use crate::diagnostic::Diagnostic;
-use crate::id::{BrokerId, ConnId, SubId};
+use crate::id::{BrokerId, ConnId, OpId, SubId};
 use crate::mutant::Mutant;
 use crate::output::{Event, Output, Unready};
 use crate::reply::Reply;
@@ -114,6 +114,8 @@ pub(crate) enum Effect {
     Unblock { sub: SubId, broker: BrokerId },
     /// A command will get no reply. `sent` says whether it was written to the socket.
     Orphan { broker: BrokerId, route: Route, sent: bool },
+    /// The link sends an operation's script again after `NOSCRIPT`, behind the commands that followed it.
+    Repeated(OpId),
     /// Whether the broker refused the last send because its memory is full.
     Memory(BrokerId, bool),
     /// Whether the broker is marked as draining.

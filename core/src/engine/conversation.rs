@@ -244,6 +244,7 @@ conversations! {
     nogroup
     nogroup_after_flush
     noscript
+    debounce_repeated
     old_guid
     store_replaced
     wrongtype

@@ -182,6 +182,7 @@ impl Engine {
                 links.unblock(sub, broker, &mut cx);
             }
             Effect::Orphan { broker, route, sent } => self.on_orphan(broker, route, sent),
+            Effect::Repeated(op) => self.lend_producer().0.on_repeated(op),
             Effect::Draining(broker, marked) => self.on_draining(broker, marked),
             Effect::Duplicate(broker, finding) => self.on_duplicate(broker, finding),
             Effect::Listed(listed) => self.on_listed(&listed.0, listed.1),

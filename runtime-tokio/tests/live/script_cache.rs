@@ -1,11 +1,12 @@
-//! The job controls while servers keep forgetting their scripts.
+//! Sends and job controls while servers keep forgetting their scripts.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use flota_tokio::{Command, HandlerResult, Job, Limit, Message, Reject, TrackedState, Worker};
+use flota_core::script::Script;
+use flota_tokio::{Command, Config, HandlerResult, Job, Limit, Message, Reject, TrackedState, Worker};
 
-use crate::support::{Redis, client_of, eventually, require_redis, within};
+use crate::support::{Proxy, Redis, client_of, client_with, eventually, require_redis, within};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const JOBS: u64 = 300;
@@ -47,4 +48,27 @@ async fn repeated_flushes_lose_no_job_record() {
         };
         assert_eq!((status.state, status.attempt, status.result), expected, "job {number}");
     }
+}
+
+#[tokio::test]
+async fn a_debounced_send_that_is_repeated_after_a_flush_leaves_the_last_message() {
+    require_redis!();
+    let servers = Redis::several(1, &[]);
+    let (server, proxy) = (&servers[0], Proxy::to(servers[0].address));
+    let client = client_with(Config::brokers([proxy.address.to_string()]).unwrap()).await;
+    let topic = client.topic("t").debounce(HOUR);
+    let send = async |body| within(topic.send(Message::new(body).key("k"))).await.unwrap();
+    send("first").await;
+    server.ask(&["SCRIPT", "FLUSH"]);
+    // Another client loads the script before this one has read NOSCRIPT.
+    proxy.delay_replies(Duration::from_millis(500));
+    let overtake = async {
+        eventually(|| server.ask(&["INFO", "errorstats"]), |lines| lines.concat().contains("NOSCRIPT")).await;
+        server.ask(&["SCRIPT", "LOAD", Script::Schedule.text()]);
+        send("last").await;
+    };
+    tokio::join!(send("second"), overtake);
+    proxy.delay_replies(Duration::ZERO);
+    let waiting = client.admin().scheduled("t", 10).await.unwrap();
+    assert!(waiting.iter().any(|message| message.body == "last"), "{waiting:?}");
 }

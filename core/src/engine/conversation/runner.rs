@@ -326,6 +326,7 @@ impl Runner {
                 }
                 "key" => send.message = send.message.key(value.to_string()),
                 "partitions" => send.topic = self.topic(topic, value.parse().expect("a number")),
+                "debounce" => send.topic = send.topic.debounced(duration(value)),
                 "replicas" => send.topic = send.topic.replicated(value.parse().expect("a number")),
                 "retain" => send.topic = send.topic.retaining(retention(value)),
                 other => panic!("no such option of send: {other:?}"),

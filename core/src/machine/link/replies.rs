@@ -4,7 +4,7 @@ use alloc::string::ToString;
 
 use super::conn::{Conn, Matched, Role};
 use super::{Links, stale};
-use crate::effect::{Answered, Cx, Effect, Route};
+use crate::effect::{Answered, Cx, Effect, ReplicatedTag, Route};
 use crate::id::{BrokerId, ConnId, SubId};
 use crate::mutant::Mutant;
 use crate::output::UnreadyReason;
@@ -71,6 +71,9 @@ impl Links {
             && let Some(command) = link.loaded.on_reply(call, &reply)
         {
             cx.stats.noscript += 1;
+            if let Route::Op(op) | Route::Replicated(_, ReplicatedTag::Message(op)) = matched.route {
+                cx.effect(Effect::Repeated(op));
+            }
             // On this connection the script would have to wait behind a blocked read.
             let has_read = |conn: &Conn| conn.role != Role::Command && conn.unanswered() > 0;
             // A replicated send must stay on the connection of its `WAIT`.

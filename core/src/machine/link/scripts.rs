@@ -73,7 +73,7 @@ impl ScriptCall {
     fn repeat(self) -> Option<Command> {
         match self {
             Self::Text(_) => None,
-            Self::Eval(eval) => Some(Command::Eval(eval, By::Text)),
+            Self::Eval(eval) => Some(Command::Eval(Arc::unwrap_or_clone(eval).repeated().into(), By::Text)),
             Self::Raw(script, mut words) => {
                 words[..2].clone_from_slice(&script.head(By::Text));
                 Some(Command::Raw(words))

@@ -74,16 +74,15 @@ pub(super) fn schedule(topic: &str, sending: &Sending, due: Due, now: Mono) -> E
         args.extend(headers.flat_map(|(name, value)| [Arg::Bytes(name.clone()), Arg::Bytes(value.clone())]));
     }
     let mut keys = alloc::vec![bucket.items, bucket.bodies, bucket.index];
-    let is_debounced = matches!(due, Due::Debounced(_));
-    if is_reusable(sending.id) && (sending.resent_from.is_some() || (is_debounced && sending.ambiguous.is_some())) {
-        args.push("latest".into());
-    }
-    // A repeated send may be older than the waiting message.
-    if is_debounced && sending.ambiguous.is_none() && sending.resent_from.is_none() {
+    if matches!(due, Due::Debounced(_)) {
         let key = sending.extra.as_ref().and_then(|extra| extra.key.as_deref());
         keys.extend(key.map(|key| key::debounced(topic, MessageId::of(key))));
+    } else if is_reusable(sending.id) && sending.resent_from.is_some() {
+        args.push("latest".into());
     }
-    Eval { script: Script::Schedule, keys, args }
+    let eval = Eval { script: Script::Schedule, keys, args };
+    let is_repeat = sending.ambiguous.is_some() || sending.resent_from.is_some() || sending.refused.is_some();
+    if is_repeat { eval.repeated() } else { eval }
 }
 
 /// The latest time for which a message can be scheduled. The limit keeps Lua's floating-point arithmetic exact.

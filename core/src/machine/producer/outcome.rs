@@ -94,6 +94,13 @@ impl Producer {
         }
     }
 
+    /// Notes that later sends can overtake this one, which the link repeats.
+    pub(crate) fn on_repeated(&mut self, op: OpId) {
+        if let Some(Pending::Send(sending)) = self.ops.get(op) {
+            self.overtaken.on_refused(sending);
+        }
+    }
+
     pub(super) fn on_refused(&mut self, op: OpId, broker: BrokerId, error: ErrorReply, cx: &mut Cx<'_>) {
         let class = error.class();
         let refused = self.refused(broker, error);

@@ -1,7 +1,7 @@
 //! Notices when a message is stored ahead of an earlier one with the same key, which a broker has refused.
 //!
-//! A nearly full broker can refuse one command of a pipeline and accept the next. Only strict placement prevents that, at
-//! the price of a round trip per message.
+//! A broker can refuse one command of a pipeline and accept the next, if it is nearly full or has lost its scripts. Only strict
+//! placement prevents that, at the price of a round trip per message.
 
 use alloc::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ impl Overtaken {
         let is_ahead = is_stored && self.refused.range((key, 0)..(key, sending.sequence)).next().is_some();
         if is_ahead && self.warnings.admit(cx.now.mono) {
             let message = "a message was stored before an earlier one with the same key, which its broker had refused";
-            let remedy = "keep the brokers from filling up; to keep the order even then, await each send or use strict placement";
+            let remedy = "keep the brokers from filling up, and avoid SCRIPT FLUSH; to keep the order even then, await each send or use strict placement";
             cx.report(Diagnostic::warning("sends_reordered", message).with_remedy(remedy));
         }
     }

@@ -22,10 +22,18 @@ elseif v then rule = there end
 if rule[1] == 0 and string.find(KEYS[3], 'streaming:mq:topic:@', 1, true) then rule = { 0, 0, -1, -1 } end   -- adopted
 local word = string.format('%.0f %.0f %.0f %.0f', unpack(rule))
 local done, most, age = rule[2] == 1, rule[3], rule[4]
-if redis.call('EXISTS', KEYS[1]) == 0 then return { 'none', 0, 0, '', word } end
-if not done and most < 0 and age < 0 then return { 'ok', 0, 0, '', word } end
 local function key(id) local m, s = string.match(id, '^(%d+)%-(%d+)$'); return string.rep('0', 20 - #m) .. m .. string.rep('0', 20 - #s) .. s end
-local function first() local e = redis.call('XRANGE', KEYS[1], '-', '+', 'COUNT', 1)[1]; return e and key(e[1]) end
+local function first() local e = redis.call('XRANGE', KEYS[1], '-', '+', 'COUNT', 1)[1]; return e and key(e[1]), e end
+local unlimited, head, entry = most < 0 and age < 0
+if done or not unlimited then head, entry = first() end
+if not head and redis.call('EXISTS', KEYS[1]) == 0 then return { 'none', 0, 0, '', word } end
+local young = done and head and not full and tonumber(ARGV[5]) or 0
+if young > 0 then
+  local used, max = memory_use()
+  if max > 0 and used > 0.9 * max then young = 0 end
+end
+local all_young = young > 0 and (added_ms(KEYS[1], entry, now) or 0) >= now - young
+if unlimited and (all_young or not done) then return { 'ok', 0, 0, '', word } end
 local have, keep, pin = {}, nil, ''
 for _, g in ipairs(redis.call('XINFO', 'GROUPS', KEYS[1])) do
   local r = {}
@@ -43,17 +51,12 @@ local missing = {}
 local reg = redis.call('HGETALL', KEYS[2])
 for i = 1, #reg, 2 do if not have[reg[i]] and not string.find(reg[i + 1], ' gone ') then missing[#missing + 1] = reg[i] end end
 if #missing > 0 then return { 'missing', missing } end
-local L, len, gone, lost = tonumber(ARGV[4]), redis.call('XLEN', KEYS[1]), 0, 0
+local L, len, gone, lost = tonumber(ARGV[4]), most >= 0 and redis.call('XLEN', KEYS[1]), 0, 0
 local older = age >= 0 and last_older(KEYS[1], now - age, now)
 local floor = older and id_after(older) or age >= 0 and string.format('%.0f', now - age) .. '-0'
-local old = floor and len > 0 and first() < key(floor)
+local old = floor and head and head < key(floor)
 local capped = old or most >= 0 and len > most
-if done and keep and len > 0 then
-  local young = full and 0 or tonumber(ARGV[5])
-  if young > 0 then
-    local used, max = memory_use()
-    if max > 0 and used > 0.9 * max then young = 0 end
-  end
+if done and keep and head then
   local low, oldest = keep, string.format('%.0f', now - young) .. '-0'
   if young > 0 and not capped and key(oldest) < key(keep) then
     local last = last_before(KEYS[1], now - young, now, true)

@@ -63,7 +63,7 @@ catalogue! {
         Reap: "reap" uses delete_consumer;
         Rejoin: "rejoin";
         Release: "release" uses turn_record;
-        Renew: "renew";
+        Renew: "renew" uses ownership;
         Replay: "replay" uses payload;
         Retry: "retry" uses fold, namespace, memory, score, payload, foreign;
         Schedule: "schedule" uses fold, score, run, ended, marks;
@@ -95,7 +95,7 @@ catalogue! {
     // The job controls.
     #[cfg(feature = "std")]
     "driver/controls/scripts" by EVALSHA {
-        CountWaiting: "count";
+        CountWaiting: "count" uses ownership;
         Expiring: "expiring";
         Marked: "marked" uses marks;
         Permits: "permits";

@@ -39,7 +39,9 @@ impl Consumer {
                 ids.push(id);
             }
         }
-        for (ids, stream) in streams.iter().zip(0u16..) {
+        for (ids, stream) in streams.iter_mut().zip(0u16..) {
+            // The script looks up a range of ids with one command.
+            ids.sort_unstable();
             for chunk in ids.chunks(BATCH_IDS) {
                 self.send_renewal(at, stream, chunk, cx);
             }

@@ -144,6 +144,10 @@ impl Controlled {
 /// To have its next message at hand, a member fetches its share of the slots ahead. In a strict pool that is all slots,
 /// except for the lowest weight. Those messages can wait in a busy worker while another is idle.
 ///
+/// A member with fast handlers starts its messages in *bursts*, because a broker reads and acknowledges one topic per command.
+/// A burst has at most 128 messages, and at most as many as all slots finish in 20 ms. It shrinks in proportion if a higher
+/// weight waits, and ends at once in a strict pool. The member fetches one burst ahead.
+///
 /// A loop over [`Subscription`](crate::driver::Subscription)s must take jobs from every member whenever it holds fewer than
 /// the pool has slots.
 #[derive(Clone)]

@@ -78,6 +78,8 @@ pub(super) struct Plan {
     pub(super) fates: Vec<Fate>,
     /// How many messages to fetch beyond those that run or have reserved.
     pub(super) ahead: usize,
+    /// The subscription has no limit and fast handlers, so its messages probably wait only for a moment.
+    pub(super) is_flowing: bool,
     /// A further message would have to wait for a limit.
     pub(super) is_closed: bool,
     /// That limit is reached.
@@ -161,14 +163,15 @@ impl Admission {
         let mut plans: SmallVec<[Plan; 2]> = offers.iter().map(|_| Plan::default()).collect();
         let index = |offers: &[Offer<_>], sub| offers.partition_point(|offer| offer.sub < sub);
         offers.iter_mut().for_each(|offer| offer.free_handlers = offer.free_handlers.min(BATCH));
-        self.pools.iter_mut().for_each(|slots| slots.begin(|sub| offers[index(offers, sub)].running));
         let by_weight = cx.mutant != Some(Mutant::PriorityIgnored);
+        self.pools
+            .iter_mut()
+            .for_each(|slots| slots.begin(|sub| offers[index(offers, sub)].running, by_weight, cx.now));
         // Each iteration uses a message, or ends the part of a member or a pool.
-        while let Some((pool, sub)) = self.pools.iter().enumerate().find_map(|(at, of)| Some((at, of.next(by_weight)?)))
-        {
+        while let Some((pool, sub)) = self.pools.iter().enumerate().find_map(|(at, of)| Some((at, of.next()?))) {
             let at = index(offers, sub);
             let (turn, fate) = self.consider(pool, &mut offers[at], cx);
-            self.pools[pool].end_turn(sub, turn);
+            self.pools[pool].end_turn(sub, turn, cx.now);
             offers[at].free_handlers -= usize::from(matches!(turn, Turn::Started | Turn::Reserved));
             plans[at].fates.extend(fate);
             if turn == Turn::Started {
@@ -213,6 +216,7 @@ impl Admission {
         let ahead = if status.was_refused { member.ahead.div_ceil(2) } else { member.ahead.saturating_add(started) };
         member.ahead = ahead.min(member.most_ahead);
         plan.ahead = self.pools.iter().filter_map(|slots| slots.ahead(sub)).fold(member.ahead, usize::min);
+        plan.is_flowing = member.bounds.is_empty() && self.pools.iter().any(|slots| slots.is_fast(sub));
         (plan.is_closed, plan.is_throttled, plan.is_slow) = (status.is_closed, status.is_reached, status.is_slow);
     }
 

@@ -70,6 +70,10 @@ pub(super) struct Gate {
     /// Whether the last message had waited on its broker, and until when more are therefore expected.
     has_backlog: bool,
     expects_more_until: Mono,
+    /// What the last plan said: new messages will probably start in a moment.
+    is_flowing: bool,
+    /// When the first message that is treated as prefetched must be uncounted.
+    uncount_at: Option<Mono>,
     /// The application's prefetch settings, and those that the engine has.
     prefetch: Prefetch,
     applied_prefetch: Prefetch,
@@ -101,6 +105,8 @@ impl Gate {
             review_at: None,
             has_backlog: false,
             expects_more_until: Mono(0),
+            is_flowing: false,
+            uncount_at: None,
             prefetch,
             applied_prefetch: prefetch,
             has_waits: false,
@@ -139,7 +145,10 @@ impl Gate {
         self.has_backlog = engine.had_waited(delivery.delivery);
         self.missing_tenant.on_delivery(delivery.entry(), |per| per.value(&delivery).is_empty(), now);
         let has_expired = self.source.settings.track.is_some() && engine.has_expired(&delivery, now);
-        let message = self.queued.on_delivery(delivery, needs, now);
+        let mut message = self.queued.on_delivery(delivery, needs, now);
+        if self.is_flowing && message.can_spare_attempt(&self.source.spec) {
+            message.treat_as_prefetched(now);
+        }
         if has_expired { self.expired.push(message) } else { self.waiting.push_back(message) }
     }
 
@@ -270,7 +279,7 @@ impl Gate {
         self.free_handlers = if self.is_closed(io) { 0 } else { demand };
         let mut count = 0;
         while let Some(message) = self.waiting.get(count).filter(|_| count < self.free_handlers) {
-            if message.since < now && io.engine.has_expired(&message.delivery, now) {
+            if message.can_expire && message.since < now && io.engine.has_expired(&message.delivery, now) {
                 self.expired.extend(self.waiting.remove(count));
             } else {
                 count += 1;
@@ -345,9 +354,32 @@ impl Gate {
         }
         let is_closed = plan.is_slow || plan.is_closed || has_pool || self.is_closed(io);
         let mut queued = self.queued.review(self.source.sub, is_closed, io);
+        self.is_flowing = plan.is_flowing;
+        self.count_burst(io);
+        self.uncount_prefetched(io);
         let waiting = self.waiting.iter_mut().skip(if plan.is_slow { 0 } else { self.reserved });
-        let counted = waiting.chain(&mut queued).filter(|message| message.is_counted());
+        let counted = waiting.chain(&mut queued).filter(|of| of.is_counted() && of.prefetched_until().is_none());
         is_closed && set_counted(counted, false, &self.source, || Tag::None, io) > 0
+    }
+
+    /// Counts the rest of a burst with its first message, so that their starts need no round trip.
+    fn count_burst(&mut self, io: &mut Io<'_>) {
+        if self.is_flowing && !self.cleared.iter().all(Waiting::is_counted) {
+            let spec = &self.source.spec;
+            let mut rest: Vec<_> =
+                self.waiting.iter_mut().filter(|of| !of.is_counted() && of.can_spare_attempt(spec)).collect();
+            set_counted(rest.iter_mut().map(|message| &mut **message), true, &self.source, || Tag::None, io);
+            rest.into_iter().for_each(|message| message.treat_as_prefetched(io.now.mono));
+        }
+    }
+
+    /// Uncounts all messages that are treated as prefetched, once the first of them has waited too long.
+    fn uncount_prefetched(&mut self, io: &mut Io<'_>) {
+        self.uncount_at = self.waiting.iter().filter_map(Waiting::prefetched_until).min();
+        if self.uncount_at.take_if(|at| *at <= io.now.mono).is_some() {
+            let prefetched = self.waiting.iter_mut().filter(|message| message.prefetched_until().is_some());
+            set_counted(prefetched, false, &self.source, || Tag::None, io);
+        }
     }
 
     /// The last part: checks the cleared messages, and updates the prefetch. Returns whether messages are left to offer.
@@ -397,6 +429,7 @@ impl Gate {
             Some(self.expects_more_until),
             Some(self.snoozed_until),
             self.review_at,
+            self.uncount_at,
             self.screen.as_ref().and_then(Screen::deadline),
             self.admitted.deadline(),
             self.presence.deadline(),

@@ -3,11 +3,14 @@
 //! A broker counts a delivery when a consumer fetches the message. While the message waits, the consumer lowers that count
 //! by one, so that a crash uses no attempt. It restores the count before a handler starts. With a limit per tenant,
 //! messages arrive uncounted.
+//!
+//! Both changes cost more than a fast job. So a pool with fast handlers treats a message as prefetched, and leaves it
+//! counted, for [`PREFETCHED_FOR`] after its fetch and after the start of its [burst](super::slots). It does not if losing one
+//! attempt would leave the message without a retry, or if the message has been in a crash.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-
-use bytes::Bytes;
+use core::time::Duration;
 
 use super::GateSource;
 use super::admission::{Grants, Needs};
@@ -16,29 +19,49 @@ use super::script::word;
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};
 use crate::key;
+use crate::op::Sub;
 use crate::output::Delivery;
 use crate::script::Lua;
 use crate::time::Mono;
+use crate::topic::expires;
 
-/// The most entries in one script, which looks up each id separately.
-const BATCH: usize = 100;
+/// The most entries in one script.
+const BATCH: usize = 128;
+const PREFETCHED_FOR: Duration = Duration::from_millis(100);
 
 pub(super) struct Waiting {
     pub(super) delivery: Delivery,
     pub(super) since: Mono,
+    pub(super) can_expire: bool,
     pub(super) needs: Needs,
     /// Empty until the admission starts the message.
     pub(super) grants: Grants,
     is_counted: bool,
+    /// The message may stay counted until this time.
+    prefetched_until: Option<Mono>,
 }
 
 impl Waiting {
     fn new(delivery: Delivery, needs: Needs, is_counted: bool, since: Mono) -> Self {
-        Self { delivery, since, needs, grants: Grants::default(), is_counted }
+        let can_expire = delivery.field(expires::FIELD.as_bytes()).is_some();
+        Self { delivery, since, can_expire, needs, grants: Grants::default(), is_counted, prefetched_until: None }
     }
 
     pub(super) fn is_counted(&self) -> bool {
         self.is_counted
+    }
+
+    pub(super) fn can_spare_attempt(&self, spec: &Sub) -> bool {
+        self.delivery.deliveries == 1 && !spec.is_last_attempt(self.delivery.attempt.saturating_add(1))
+    }
+
+    /// Lets a counted message stay counted, because it will probably start in a moment.
+    pub(super) fn treat_as_prefetched(&mut self, now: Mono) {
+        self.prefetched_until = self.is_counted.then_some(now + PREFETCHED_FOR);
+    }
+
+    pub(super) fn prefetched_until(&self) -> Option<Mono> {
+        self.prefetched_until
     }
 }
 
@@ -86,19 +109,21 @@ pub(super) fn set_counted<'a>(
     tag: impl Fn() -> Tag,
     io: &mut Io<'_>,
 ) -> usize {
-    let mut by_stream: BTreeMap<_, Vec<Bytes>> = BTreeMap::new();
+    let mut by_stream: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for message in messages {
-        message.is_counted = is_counted;
+        (message.is_counted, message.prefetched_until) = (is_counted, None);
         let Delivery { broker, partition, retry, deliveries, .. } = message.delivery;
         let count = deliveries.saturating_sub((!is_counted).into());
-        by_stream.entry((broker, partition, retry)).or_default().extend([word(message.delivery.entry()), word(count)]);
+        by_stream.entry((broker, partition, retry)).or_default().push((message.delivery.entry(), count));
     }
     let (topic, group, mut calls) = (source.topic(), source.group(), 0);
-    for ((broker, partition, is_retry), counts) in by_stream {
+    for ((broker, partition, is_retry), mut counts) in by_stream {
         let stream =
             [if is_retry { key::retry_stream(topic, partition, group) } else { key::partition(topic, partition) }];
-        for counts in counts.chunks(2 * BATCH) {
-            let args = [word(group), word(&source.consumer)].into_iter().chain(counts.iter().cloned());
+        counts.sort_unstable();
+        for counts in counts.chunks(BATCH) {
+            let counts = counts.iter().flat_map(|(entry, count)| [word(entry), word(count)]);
+            let args = [word(group), word(&source.consumer)].into_iter().chain(counts);
             io.send(broker, Lua::CountWaiting.call(&stream, args), tag());
             calls += 1;
         }

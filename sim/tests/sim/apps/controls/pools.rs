@@ -91,6 +91,28 @@ fn a_member_that_waits_for_its_limit_leaves_the_slots_to_the_others() {
 }
 
 #[test]
+fn bursts_of_fast_jobs_keep_the_weights() {
+    simulate(
+        (|| Pool::weighted(16), SECOND / 200, None),
+        &[(6, 3_000), (3, 3_000), (1, 3_000)],
+        async |env, starts| {
+            sleep(3 * SECOND).await;
+            env.settle().await;
+            for first in [500, 1_000, 4_000] {
+                for (topic, tenths) in [("t0", 6), ("t1", 3), ("t2", 1)] {
+                    // A burst has the jobs of 20 ms.
+                    let share = share(&starts, topic, first);
+                    assert!(
+                        share.abs_diff(first * tenths / 10) <= 64,
+                        "{topic} had {share} of the first {first} starts"
+                    );
+                }
+            }
+        },
+    );
+}
+
+#[test]
 fn a_message_that_waits_for_a_slot_uses_no_attempt_and_no_timeout() {
     simulate((|| Pool::strict(1), 20 * SECOND, None), &[(9, 3), (1, 2)], async |env, starts| {
         sleep(10 * SECOND).await;
@@ -100,4 +122,39 @@ fn a_message_that_waits_for_a_slot_uses_no_attempt_and_no_timeout() {
             starts.with(|starts| starts.iter().filter(|(_, attempt)| *attempt > 1).cloned().collect::<Vec<_>>());
         assert_eq!((starts.with(|starts| starts.len()), repeated), (6, vec![("t0".to_string(), 2)]));
     });
+}
+
+/// Fast jobs flow until `stuck` takes the only slot. The worker then crashes after `wait`. Returns the other jobs that lost an attempt.
+fn charged_by_a_crash(max_deliveries: u32, wait: Duration) -> usize {
+    let starts = Starts::new();
+    let seen = starts.clone();
+    let worker = async move |client: Client, env: Env| -> HandlerResult {
+        let handle = async |job: Job| {
+            let body = job.text().unwrap().to_string();
+            starts.with(|starts| starts.push((body.clone(), job.attempt())));
+            sleep(SECOND / 1_000).await;
+            if body == "200" && job.attempt() == 1 {
+                sleep(wait).await;
+                env.kill("worker", 0, SECOND);
+                sleep(SECOND).await;
+            }
+        };
+        let group = client.topic("t").group("g").max_deliveries(max_deliveries).pool(&Pool::weighted(1), 1)?;
+        Ok(group.run(|job| handle(job)).await?)
+    };
+    let apps = Apps::new(1).service("worker", 1, worker).test(async move |client, env| {
+        fill(&client, "t", numbered(400)).await?;
+        env.settle().await;
+        assert!(env.dead_letters("t").is_empty());
+        Ok(())
+    });
+    apps.run().unwrap();
+    seen.with(|starts| starts.iter().filter(|(body, attempt)| body != "200" && *attempt > 1).count())
+}
+
+#[test]
+fn a_message_among_fast_jobs_counts_as_prefetched_only_briefly_and_if_it_can_spare_an_attempt() {
+    assert!(charged_by_a_crash(5, SECOND / 50) > 0);
+    assert_eq!(charged_by_a_crash(5, SECOND / 8), 0);
+    assert_eq!(charged_by_a_crash(2, SECOND / 50), 0);
 }

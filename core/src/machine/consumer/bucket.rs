@@ -331,6 +331,7 @@ impl Consumer {
             self.open_retry_stream(at, stream, cx);
         }
         let Some(reader) = self.readers.get_mut(at) else { return };
+        reader.fetch.watch.peek_next();
         reader.buckets.non_empty[usize::from(retries)] = non_empty > 0;
         let own_until = reader.buckets.all.get(stream as usize).map_or(Mono(0), |bucket| bucket.own_until);
         let Ok(next_ms) = u64::try_from(next_ms) else { return };

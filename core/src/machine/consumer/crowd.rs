@@ -114,6 +114,17 @@ impl Crowd {
     }
 }
 
+/// The next time at which the consumer `name` does something once per `period`; `now` if that is zero. The phase depends on
+/// the name, so that members take turns, and a member's commands to all brokers share a wake-up.
+pub(super) fn next_slot(name: &str, period: Duration, now: Mono) -> Mono {
+    let period = u64::try_from(period.as_micros()).unwrap_or(u64::MAX);
+    if period == 0 {
+        return now;
+    }
+    let phase = fnv1a(name.as_bytes()).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32) % period;
+    now + Duration::from_micros(period - (now.0 % period + phase) % period)
+}
+
 impl Consumer {
     /// Shortens a time of the turns if `claim_period` is below its default of 5 s.
     fn paced(&self, ms: u32) -> u32 {
@@ -172,12 +183,9 @@ impl Consumer {
             let claim_period_ms = u32::try_from(self.spec.claim_period.as_millis()).unwrap_or(u32::MAX);
             u64::from(SHORT_CHECK_MS) * u64::from(claim_period_ms.max(5_000)) / 5_000
         };
-        // The phase depends on the name, so that members take turns, and a member's reads on all brokers share a wake-up.
-        let period = period_ms * 1_000;
-        let phase = fnv1a(self.name.as_bytes()).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32) % period;
-        let wait = period - (cx.now.mono.0 % period + phase) % period;
+        let next = next_slot(&self.name, Duration::from_millis(period_ms), cx.now.mono);
         let renewal = if cx.now.mono < crowd.turn_until { crowd.turn_until } else { Mono::NEVER };
-        self.plan_check(at, renewal.min(cx.now.mono + Duration::from_micros(wait)), cx);
+        self.plan_check(at, renewal.min(next), cx);
     }
 
     fn plan_check(&mut self, at: u32, when: Mono, cx: &mut Cx<'_>) {

@@ -3,7 +3,8 @@
 //! A reader keeps a *position* for each stream: an id up to which the group has been given every entry. `XREAD` waits
 //! for entries after the positions and takes none. Each stream that it names is a *hit*, and is then read with a
 //! non-blocking `XREADGROUP`. A stream that had an entry is read again until it is empty. While that finds entries, a
-//! non-blocking `XREAD` checks the other streams once per round, so that a backlog cannot starve them.
+//! non-blocking `XREAD` checks the other streams once per round, so that a backlog cannot starve them. The members of a crowd
+//! take turns at that, once a check has found nothing.
 //!
 //! A position that is too low only costs an empty read. One that is too high would hide entries, which happens if the group
 //! is reset, or if a stream is recreated after the server's clock was set back. So the positions are queried regularly.
@@ -15,6 +16,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::crowd::next_slot;
 use super::reader::Reader;
 use super::{Consumer, Deliveries};
 use crate::command::{Command, Read};
@@ -27,8 +29,10 @@ use crate::time::Mono;
 
 /// The `COUNT` of `XREAD`. A second entry shows that the stream has a backlog.
 const PEEK: u32 = 2;
-/// How long positions are trusted while the reader works through a backlog. While it waits, `Timing::block` applies.
-const TRUSTED_IN_BACKLOG: Duration = Duration::from_secs(15);
+/// How long positions are trusted.
+const TRUSTED_FOR: Duration = Duration::from_secs(15);
+/// About how often the members of a crowd, taken together, check the streams that had no entries during a backlog.
+const CROWD_PEEK_PERIOD: Duration = Duration::from_millis(50);
 const START: StreamId = StreamId { ms: 0, seq: 0 };
 
 /// What one reader knows about the unread entries on its broker.
@@ -53,6 +57,8 @@ pub(super) struct Watch {
     surplus: Option<u16>,
     /// All known work is the one entry that the last `XREAD` showed.
     is_single: bool,
+    /// The last check of the other streams found nothing, so the rounds until this time go without one.
+    next_peek: Mono,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -98,6 +104,7 @@ impl Default for Watch {
             must_look: true,
             surplus: None,
             is_single: false,
+            next_peek: Mono(0),
         }
     }
 }
@@ -108,6 +115,7 @@ impl Watch {
         self.hits.clear();
         self.found.clear();
         (self.queried_at, self.round, self.must_look, self.surplus) = (None, Round::Unknown, true, None);
+        self.next_peek = Mono(0);
     }
 
     /// Forgets the outstanding command, which failed or will get no reply.
@@ -143,6 +151,11 @@ impl Watch {
     pub(super) fn add_hit(&mut self, stream: u16) {
         self.is_single = false;
         self.hits.push_back(Hit { stream, if_empty: self.position(stream) });
+    }
+
+    /// Checks the other streams in the next round, because this consumer has added entries to one of them.
+    pub(super) fn peek_next(&mut self) {
+        self.next_peek = Mono(0);
     }
 
     /// Leaves the hits to other members, and returns a stream that is known to have more work than this reader can take.
@@ -181,7 +194,8 @@ impl Watch {
     // ---- steps ----
 
     /// Chooses the next command for the `readable` streams, which are in ascending order. Reads at most `free` streams.
-    fn next(&mut self, readable: &[u16], free: u32, watches: bool, now: Mono, block: Duration) -> Step {
+    /// If a check of the other streams finds nothing, the next is due at `next_peek`.
+    fn next(&mut self, readable: &[u16], free: u32, watches: bool, now: Mono, next_peek: Mono) -> Step {
         self.hits.retain(|hit| readable.binary_search(&hit.stream).is_ok());
         self.found.retain(|stream| readable.binary_search(stream).is_ok());
         if self.has_work() && free == 0 {
@@ -191,8 +205,9 @@ impl Watch {
             self.found.sort_unstable();
             let others: Vec<u16> =
                 readable.iter().copied().filter(|of| self.found.binary_search(of).is_err()).collect();
-            if self.round == Round::Repeat && !others.is_empty() {
-                return self.query(&others, now, TRUSTED_IN_BACKLOG).unwrap_or(Step::Peek(others));
+            if self.round == Round::Repeat && !others.is_empty() && self.next_peek <= now {
+                self.next_peek = next_peek;
+                return self.query(&others, now).unwrap_or(Step::Peek(others));
             }
             self.begin_round();
         }
@@ -201,19 +216,19 @@ impl Watch {
             return Step::Read(self.reading.iter().map(|hit| hit.stream).collect());
         }
         self.surplus = None;
-        self.round = self.round.min(Round::First);
+        (self.round, self.next_peek) = (self.round.min(Round::First), Mono(0));
         if !watches && !self.must_look {
             return Step::Follow;
         }
-        self.query(readable, now, block).unwrap_or_else(|| {
+        self.query(readable, now).unwrap_or_else(|| {
             self.must_look = false;
             Step::Watch
         })
     }
 
-    /// A query for those of `streams` whose position is unknown, or for all if the positions are older than `trusted`.
-    fn query(&mut self, streams: &[u16], now: Mono, trusted: Duration) -> Option<Step> {
-        if self.queried_at.is_none_or(|at| now.since(at) >= trusted) {
+    /// A query for those of `streams` whose position is unknown, or for all if the positions are too old.
+    fn query(&mut self, streams: &[u16], now: Mono) -> Option<Step> {
+        if self.queried_at.is_none_or(|at| now.since(at) >= TRUSTED_FOR) {
             self.queried_at = Some(now);
             self.positions.clear();
         }
@@ -268,6 +283,7 @@ impl Watch {
             self.set_position(stream, Some(position));
             if has_unread {
                 self.add_hit(stream);
+                self.peek_next();
             }
         }
         self.hits.make_contiguous().sort_by_key(|hit| hit.if_empty);
@@ -277,6 +293,9 @@ impl Watch {
     /// Records the `entries` that `XREAD` returned, as stream and id.
     fn on_peeked(&mut self, mut entries: Vec<(u16, StreamId)>) {
         entries.sort_by_key(|(_, id)| *id);
+        if !entries.is_empty() {
+            self.peek_next();
+        }
         self.is_single = entries.len() == 1 && !self.has_work();
         self.surplus = entries.last().filter(|_| entries.len() > 1).map(|(stream, _)| *stream);
         for (stream, id) in entries {
@@ -310,8 +329,9 @@ impl Consumer {
         let term = reader.role.term_left(reader.session.server_ms(cx.now.mono));
         let is_alone = !reader.crowd.is_member() || cx.mutant(Mutant::EveryoneWatches);
         let readable: Vec<u16> = reader.readable().map(|(_, stream)| stream).collect();
-        match reader.fetch.watch.next(&readable, free, is_alone || term.is_some(), cx.now.mono, cx.config.timing.block)
-        {
+        let members = if is_alone { 0 } else { u32::try_from(reader.crowd.size()).unwrap_or(u32::MAX) };
+        let next_peek = next_slot(&self.name, CROWD_PEEK_PERIOD.saturating_mul(members), cx.now.mono);
+        match reader.fetch.watch.next(&readable, free, is_alone || term.is_some(), cx.now.mono, next_peek) {
             Step::Read(streams) => {
                 let keys: Vec<Key> = reader.keys(&streams).cloned().collect();
                 let many = u32::try_from(keys.len()).unwrap_or(free);

@@ -154,6 +154,7 @@ mutants! {
     ScheduledAtOnce, "scheduled-at-once", [53], "a scheduled message is stored without its delay";
     ScheduledUnmoved, "scheduled-unmoved", [53, 19], "due scheduled messages are never moved to their partition";
     IdlePollSkipped, "idle-poll-skipped", [73], "an idle consumer looks for scheduled messages only with each claim scan";
+    ProbeIgnored, "probe-ignored", [73, 53, 19], "a quiet consumer does not poll when its probe finds something";
     RetryForAll, "retry-for-all", [52], "due retries are moved to the partition, where every group reads them";
     RetryAsRelease, "retry-as-release", [28, 27], "a retry is released immediately and not counted as an attempt";
     CapOnAll, "cap-on-all", [1, 19], "a topic without a cap keeps only the newest ten messages of each partition";

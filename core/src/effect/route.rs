@@ -196,6 +196,12 @@ pub(crate) enum TopicTag {
     Retry,
     /// Polls for due retries and scheduled messages.
     Due,
+    /// Asks whether that poll, or a read of the turn record, would find anything.
+    Probe,
+    /// `TIME`.
+    Clock,
+    /// `HGET` of the group's registry entry.
+    GroupEntry,
     /// Moves due messages to this stream.
     Move(u16),
     /// Dead-letters a batch of entries.

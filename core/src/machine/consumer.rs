@@ -10,6 +10,7 @@
 //! | attach to a broker | [`readers`], [`register`], [`streams`], [`group_state`], [`exclusive`], [`mismatch`] |
 //! | decide what to send | [`flush`], [`credit`], [`prefetch`], [`shortage`], [`throttle`], [`agenda`] |
 //! | share the work in a large group | [`crowd`], [`wake`] |
+//! | wait at little cost | [`quiet`] |
 //! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`suspects`], [`released`], [`bucket`], [`tenants`], [`replies`] |
 //! | deliver messages | [`bodies`], [`deliver`], [`dedupe`], [`order`] |
 //! | settle and clean up | [`outbox`], [`trim`], [`stop`] |
@@ -37,6 +38,7 @@ mod mismatch;
 mod order;
 mod outbox;
 mod prefetch;
+mod quiet;
 mod reader;
 mod readers;
 mod register;
@@ -451,7 +453,7 @@ impl Consumers {
         consumer.on_reply(at, tag, &reply, deliveries, cx);
         let is_holder = consumer.holder.is_this();
         // These replies carry the server's time, which later subscriptions need too.
-        if matches!(tag, TopicTag::Ensure | TopicTag::Due | TopicTag::Turn)
+        if matches!(tag, TopicTag::Ensure | TopicTag::Due | TopicTag::Turn | TopicTag::Clock)
             && !matches!(reply, Reply::Error(_))
             && let Some(offset_ms) = consumer.readers.on(broker).map(|reader| reader.session.clock_offset_ms())
             && let Some(contact) = self.subs.contact_mut(broker)

@@ -33,7 +33,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "5676994c293ad0058782b202f44a10b567a08828", // Tail
     "e2f04105cbee56f2974f397d87a5e39443492ef2", // Take
     "5efbde9c3f44355041ebe09b1b391a2e1ae596fb", // Tick
-    "203c1d67dd91216fbc45c25bab17c72976cc5402", // Trim
+    "b2314c6bfe77c55b9a9da3d5d05fba2eae02c57c", // Trim
     "7eb5a3710af8d4fc31f5419e35e5f0d83a909666", // Waits
     "affef4903f833b91504b5bf69b8ad701d079e11e", // FreeHandled
     "6411d5c6fbc80dcb231186b4be397c33c8777b4b", // TakeTurns

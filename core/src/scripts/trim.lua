@@ -3,6 +3,7 @@
 -- ARGV: 1 to delete acknowledged entries, the most entries and the greatest age or -1, the most entries to delete, the
 -- least time to keep an acknowledged entry, the retention's version.
 -- Reply: {'ok', deleted, how many of them were unacknowledged, their group, retention}, {'missing', groups} or {'none', ...}.
+-- 'ok' ends with 1 if the stream was empty, or if the retention keeps everything.
 local now = now_ms()
 local full = is_full()
 if not full then reset_overdraft() end
@@ -33,7 +34,7 @@ if young > 0 then
   if max > 0 and used > 0.9 * max then young = 0 end
 end
 local all_young = young > 0 and (added_ms(KEYS[1], entry, now) or 0) >= now - young
-if unlimited and (all_young or not done) then return { 'ok', 0, 0, '', word } end
+if unlimited and (all_young or not done) then return { 'ok', 0, 0, '', word, not done and 1 or nil } end
 local have, keep, pin = {}, nil, ''
 for _, g in ipairs(redis.call('XINFO', 'GROUPS', KEYS[1])) do
   local r = {}
@@ -88,4 +89,4 @@ if full and gone > 0 then                             -- producers may refill th
   local used, max = memory_use()
   if used < max then reset_overdraft() end
 end
-return { 'ok', gone, lost, lost > 0 and pin or '', word }
+return { 'ok', gone, lost, lost > 0 and pin or '', word, not head and 1 or nil }

@@ -235,6 +235,11 @@ impl<'a> Trimmed<'a> {
         if what == Some("ok") { Self::Removed { entries, dropped, group } } else { Self::Nothing }
     }
 
+    /// Whether the reply says that the stream is empty, or that its retention keeps everything.
+    pub(crate) fn is_needless(reply: View<'_>) -> bool {
+        reply.items().and_then(|mut parts| parts.nth(5)?.as_int()) == Some(1)
+    }
+
     /// Whether there may be more to remove.
     pub(crate) fn is_unfinished(self) -> bool {
         matches!(self, Self::Removed { entries, .. } if entries >= u64::from(LIMIT) / 2)

@@ -125,7 +125,14 @@ impl Admin {
         let turned = registry.pause(topic, group, paused);
         // Written even if the state is unchanged, because a broker may have missed the earlier change.
         let args = &registry.args_of(topic, group, None);
-        scope.each(|broker| async move { broker.register(topic, &[], args.clone()).await }).await?;
+        let record = &key::turn(topic, group);
+        let write = |broker: Broker| async move {
+            broker.register(topic, &[], args.clone()).await?;
+            // Idle consumers notice this key sooner than the registry. If a full broker refuses it, they only take longer.
+            let _ = broker.read(words(["SET", record.as_str(), "", "PX", "10000", "NX"]), |_| Some(())).await;
+            Ok(())
+        };
+        scope.each(write).await?;
         Ok(turned)
     }
 

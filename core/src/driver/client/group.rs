@@ -215,8 +215,10 @@ impl Group {
     /// An idle consumer also polls for scheduled messages every 1.5 s, or every 30% of this period if that is longer.
     ///
     /// A period above 5 s also slows the polls for released messages, which otherwise reach an idle consumer within a
-    /// second. Replayed dead letters, and entries that `XNACK` (Redis 8.8) left without an owner, are found with the
-    /// next scan at the latest. Each period varies by up to 20%.
+    /// second, or within 1.5 s if the group had no other consumer at the last scan. Replayed dead letters, and entries that
+    /// `XNACK` (Redis 8.8) left without an owner, are found with the next scan at the latest. The only consumer of an idle
+    /// group scans the first partition in every period, and its other streams once per `claim_after`. Each period varies by
+    /// up to 20%.
     pub fn claim_period(self, period: Duration) -> Self {
         self.edit(|sub| sub.claim_period = period)
     }

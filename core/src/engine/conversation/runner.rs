@@ -87,6 +87,7 @@ impl Runner {
             let due = (!due_shown && is_due(command)).then_some("[[:-1 []] [:-1 []] [] \"1 live 0\"]");
             let due = due.or(is_list_leave(command).then_some("_")).or(is_enlisting(command).then_some(":1"));
             let due = due.or((!turns_shown && is_turn_check(command)).then_some("_"));
+            let due = due.or((!due_shown && !turns_shown && is_probe(command)).then_some(":0"));
             let due = due.or((!receipts_shown && is_receipt_read(command)).then_some("_"));
             due.or((!reclaim_shown && is_stream_scan(command)).then_some("[\"0\" []]"))
         };
@@ -557,14 +558,20 @@ fn is_due(command: &Command) -> bool {
     matches!(command, Command::Eval(eval, _) if eval.script == Script::Due)
 }
 
-/// A read of the turn record, or a poll for due messages that checks no retry streams. If it is hidden, `wait` continues.
+/// A read of the turn record, a probe, or a poll for due messages that checks no retry streams. If it is hidden, `wait` continues.
 fn is_idle_poll(output: &Output) -> bool {
     let Output::Send { command, .. } = output else { return false };
-    is_turn_check(command) || matches!(command, Command::Eval(eval, _) if is_due(command) && eval.keys.len() == 3)
+    is_turn_check(command)
+        || is_probe(command)
+        || matches!(command, Command::Eval(eval, _) if is_due(command) && eval.keys.len() == 3)
 }
 
 fn is_turn_check(command: &Command) -> bool {
     matches!(command, Command::Raw(words) if matches!(&**words, [get, key] if get == "GET" && key.ends_with(b":turn")))
+}
+
+fn is_probe(command: &Command) -> bool {
+    matches!(command, Command::Raw(words) if matches!(&**words, [exists, key, ..] if exists == "EXISTS" && key.ends_with(b":turn")))
 }
 
 fn is_receipt_read(command: &Command) -> bool {

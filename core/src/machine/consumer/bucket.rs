@@ -5,6 +5,7 @@
 //! the earliest due time of all buckets, with every claim scan and at least every 1.5 s ([`idle_poll`]). A message that
 //! is scheduled further ahead than that is late by a few milliseconds. It polls every second while a message is due
 //! within a minute, and for a minute afterwards. In a [crowd](super::crowd), only the member that has the turn polls.
+//! On a [quiet](super::quiet) broker, a cheaper probe precedes each poll, and usually replaces it.
 //!
 //! A consumer moves its own retries when they are due. The polls find those of other consumers. If one is due before the
 //! next scan, the consumer polls about a second after its due time at the latest, by when its owner should have moved it.
@@ -60,6 +61,8 @@ pub(super) struct Buckets {
     next_poll: Option<Mono>,
     /// Until this time, the reader polls for scheduled messages every second.
     busy_until: Mono,
+    /// The last poll found a scheduled message that is due by the next, which a probe would only delay.
+    expects_due: bool,
     /// Whether the broker last reported waiting scheduled messages (index 0) and retries (index 1).
     non_empty: [bool; 2],
     /// An error reply has been reported. Later ones are not.
@@ -93,6 +96,17 @@ impl Buckets {
         self.is_draining
     }
 
+    pub(super) fn expects_due(&self) -> bool {
+        self.expects_due
+    }
+
+    /// How far ahead a probe looks for due `retries` or scheduled messages. `None` if none was waiting.
+    pub(super) fn horizon(&self, retries: bool, claim_period: Duration, now: Mono) -> Option<Duration> {
+        // Only a poll starts frequent polling.
+        let horizon = if retries || now < self.busy_until { 2 * idle_poll(claim_period) } else { SOON };
+        self.non_empty[usize::from(retries)].then_some(horizon)
+    }
+
     /// Gives up on the outstanding polls and moves.
     pub(super) fn on_detach(&mut self) {
         self.polls.clear();
@@ -122,9 +136,6 @@ impl Consumer {
         if !reader.is_live() || !(polls.is_empty() || checks_more) || self.stop.is_some() {
             return;
         }
-        if let Some(next_poll) = reader.buckets.next_poll.take() {
-            self.agenda.remove(&(next_poll, Task::Due(at)));
-        }
         let absent = reader.streams.absent().filter(|_| streams_too);
         let absent: Vec<(Key, u16)> = absent.map(|(key, stream)| (key.clone(), stream)).collect();
         let indexes =
@@ -141,6 +152,20 @@ impl Consumer {
             self.command(at, eval.into_command(), TopicTag::Due, cx);
         }
         // Planned here, so that the polls of all brokers keep sharing one wake-up.
+        self.cancel_planned_poll(at);
+        self.plan_idle_poll(at, cx);
+    }
+
+    fn cancel_planned_poll(&mut self, at: u32) {
+        if let Some(next_poll) = self.readers.get_mut(at).and_then(|reader| reader.buckets.next_poll.take()) {
+            self.agenda.remove(&(next_poll, Task::Due(at)));
+        }
+    }
+
+    /// Plans the next poll after a probe. If a message is due sooner, the probe finds it, and a poll plans for that.
+    pub(super) fn restart_poll_period(&mut self, at: u32, cx: &mut Cx<'_>) {
+        self.cancel_planned_poll(at);
+        self.plan_scheduled(at, None, cx);
         self.plan_idle_poll(at, cx);
     }
 
@@ -164,6 +189,7 @@ impl Consumer {
         let parts: Vec<View<'_>> = reply.view().items().into_iter().flatten().collect();
         let [retries, scheduled, there, entry, server @ ..] = parts.as_slice() else { return };
         reader.session.set_clock(server.first().and_then(|ms| ms.as_int()), cx.now.mono);
+        reader.probes.on_polled(cx.now.mono);
         reader.buckets.is_draining = server.get(2).and_then(|marked| marked.as_int()) == Some(1);
         for place in there.items().into_iter().flatten().filter_map(|place| usize::try_from(place.as_int()?).ok()) {
             if let Some(stream) = polls.get(place) {
@@ -205,6 +231,7 @@ impl Consumer {
         if next.is_some_and(|next| next < SOON) {
             reader.buckets.busy_until = cx.now.mono + SOON;
         }
+        reader.buckets.expects_due = next.is_some_and(|next| next <= BUSY_POLL);
         if cx.now.mono < reader.buckets.busy_until {
             let wait = next.map_or(BUSY_POLL, |next| (next + SLACK).min(BUSY_POLL));
             // Messages that are due now are already being moved, and the move repeats itself without a poll.
@@ -221,11 +248,13 @@ impl Consumer {
     }
 
     pub(super) fn on_due_time(&mut self, at: u32, cx: &mut Cx<'_>) {
-        if let Some(reader) = self.readers.get_mut(at) {
-            reader.buckets.next_poll = None;
-            if reader.crowd.is_on_duty(cx.now.mono) || !self.takes_turns(at, cx) {
-                self.send_due_poll(at, false, cx);
-            }
+        let Some(reader) = self.readers.get_mut(at) else { return };
+        reader.buckets.next_poll = None;
+        let is_on_duty = reader.crowd.is_on_duty(cx.now.mono);
+        if self.is_quiet(at, cx.now.mono) {
+            self.probe(at, cx);
+        } else if is_on_duty || !self.takes_turns(at, cx) {
+            self.send_due_poll(at, false, cx);
         }
     }
 

@@ -156,20 +156,31 @@ impl Consumer {
 
     /// Reads the turn record, and plans the next read.
     fn check_turn(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at) else { return };
+        let Some(reader) = self.readers.get(at) else { return };
         if reader.is_detached() {
             return self.work_alone(at, cx);
         }
         let is_alone = !reader.crowd.is_large() || reader.session.is_departed();
-        let may_check = reader.is_live() && self.stop.is_none() && cx.now.mono >= reader.crowd.refused_until;
-        if may_check && !core::mem::replace(&mut reader.crowd.is_checking, true) {
-            let record = key::turn(self.spec.topic.name(), &self.spec.group);
-            self.command(at, Command::words(["GET", record.as_str()]), TopicTag::CheckTurn, cx);
+        // Only a consumer that has just joined could release entries then, and the probes for due messages see that too.
+        let is_only_consumer = reader.is_only_consumer();
+        if !self.is_quiet(at, cx.now.mono) {
+            self.read_turn_record(at, cx);
+        } else if !is_only_consumer {
+            self.probe(at, cx);
         }
         if is_alone {
             self.work_alone(at, cx);
         }
         self.plan_next_check(at, cx);
+    }
+
+    pub(super) fn read_turn_record(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at) else { return };
+        let may_check = reader.is_live() && self.stop.is_none() && cx.now.mono >= reader.crowd.refused_until;
+        if may_check && !core::mem::replace(&mut reader.crowd.is_checking, true) {
+            let record = key::turn(self.spec.topic.name(), &self.spec.group);
+            self.command(at, Command::words(["GET", record.as_str()]), TopicTag::CheckTurn, cx);
+        }
     }
 
     /// Plans the next read of the turn record.

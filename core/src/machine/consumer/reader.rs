@@ -7,6 +7,7 @@ use super::exclusive::Leases;
 use super::fetch::Fetch;
 use super::mismatch::Mismatch;
 use super::outbox::Outbox;
+use super::quiet::Probes;
 use super::register::Registration;
 use super::released::Marks;
 use super::scan::Scan;
@@ -40,6 +41,7 @@ pub(super) struct Reader {
     pub(super) claims: Claims,
     pub(super) marks: Marks,
     pub(super) buckets: Buckets,
+    pub(super) probes: Probes,
     pub(super) scan: Scan,
     pub(super) mismatch: Mismatch,
     /// The number of messages in flight that came from this store.
@@ -67,6 +69,7 @@ impl Reader {
             claims: Claims::default(),
             marks: Marks::default(),
             buckets: Buckets::default(),
+            probes: Probes::default(),
             scan: Scan::default(),
             mismatch: Mismatch::default(),
             held: 0,
@@ -96,6 +99,7 @@ impl Reader {
         self.scan.on_detach();
         self.outbox.on_detach();
         self.buckets.on_detach();
+        self.probes.on_detach();
         self.crowd.on_check_ended();
     }
 

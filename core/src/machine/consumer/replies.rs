@@ -47,6 +47,9 @@ impl Consumer {
             TopicTag::Claim => self.on_claimed(at, reply, deliveries, cx),
             TopicTag::Retry => self.on_retried(at, reply, cx),
             TopicTag::Due => self.on_due(at, reply, cx),
+            TopicTag::Probe => self.on_probed(at, reply, cx),
+            TopicTag::Clock => self.on_clock(at, reply, cx),
+            TopicTag::GroupEntry => self.on_entry_read(at, reply, cx),
             TopicTag::Move(stream) => self.on_moved(at, stream, reply, cx),
             TopicTag::DeadLetter => self.on_dead_lettered(at, reply, cx),
             TopicTag::Release => self.on_released(at, reply, cx),
@@ -78,6 +81,7 @@ impl Consumer {
             }
             TopicTag::Retry => self.on_retry_orphan(at, cx),
             TopicTag::Due => self.on_due_orphan(at),
+            TopicTag::Probe => self.readers.get_mut(at).into_iter().for_each(|reader| reader.probes.on_command_ended()),
             TopicTag::Tick => self.on_tick_orphan(at, cx.now.mono),
             TopicTag::Move(stream) => self.on_move_orphan(at, stream),
             TopicTag::DeadLetter => self.on_dead_letter_orphan(at),
@@ -102,6 +106,8 @@ impl Consumer {
             TopicTag::Reap
             | TopicTag::Unowned(_)
             | TopicTag::LeaseClock
+            | TopicTag::Clock
+            | TopicTag::GroupEntry
             | TopicTag::Enlist
             | TopicTag::PassOn
             | TopicTag::Turn

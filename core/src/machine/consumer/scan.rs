@@ -96,11 +96,27 @@ impl Consumer {
         self.readers.iter_mut().for_each(|reader| reader.claims.resume_all());
         for at in self.readers.indices() {
             let has_doubt = self.readers.get(at).is_some_and(|reader| reader.scan.has_unexplained());
-            if has_doubt || !self.takes_turns(at, cx) {
+            if !has_doubt && self.is_quiet(at, cx.now.mono) {
+                self.scan_quietly(at, cx);
+            } else if has_doubt || !self.takes_turns(at, cx) {
                 self.scan(at, cx);
                 self.poll_due(at, cx);
             }
         }
+    }
+
+    /// The only consumer of a group scans just the first stream, where others enlist, until an entry that was fetched after
+    /// its last full scan could become claimable.
+    fn scan_quietly(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get(at).filter(|reader| reader.scan.outstanding == 0) else { return };
+        let is_recent = reader.scan.age(cx.now.mono) < self.spec.claim_idle;
+        if is_recent && reader.is_only_consumer() && !reader.scan.found_pending_elsewhere() {
+            self.scan_stream(at, 0, cx);
+            self.refresh_partition_count(at, cx);
+        } else {
+            self.scan(at, cx);
+        }
+        self.refresh_without_poll(at, cx);
     }
 
     pub(super) fn scan(&mut self, at: u32, cx: &mut Cx<'_>) {

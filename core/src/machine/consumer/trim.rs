@@ -3,6 +3,9 @@
 //! Each acknowledgement and each poll for due messages plans a trim, so quiet topics are trimmed too. While the broker
 //! is full, both trim immediately. In a [crowd](super::crowd), the member that has the turn trims instead.
 //!
+//! On a [quiet](super::quiet) broker, a stream in which a trim found nothing to keep or delete is skipped until this consumer
+//! acknowledges one of its entries, for five minutes at most.
+//!
 //! The script goes by the registry of groups, so a group whose consumers are offline keeps its unread entries. Unless
 //! memory is nearly full, acknowledged entries stay for a minute, so that a group created a moment later still finds
 //! them. A retry stream belongs to one group, and is trimmed regardless of the topic's retention.
@@ -10,9 +13,10 @@
 //! Memory is nearly full above 90% of `maxmemory`. A consumer trims at least every 15 s plus 1.2 times `claim_period`,
 //! and when it stops. Redis removes whole stream nodes, so up to 100 small entries can remain.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
+use super::quiet::TRUSTED_FOR;
 use super::reader::Reader;
 use super::streams::is_retry_stream;
 use super::{Consumer, Task};
@@ -36,6 +40,8 @@ const EAGER_AFTER: u64 = 10_000;
 const URGENT_FOR: Duration = Duration::from_secs(10);
 /// The shortest time between two trims of all streams on a full broker.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
+/// This many acknowledged entries between two trims may take enough memory to matter if the broker fills up.
+const MANY: u64 = 100;
 
 /// When one reader trims its streams.
 #[derive(Debug, Default)]
@@ -48,6 +54,10 @@ pub(super) struct Trim {
     outstanding: u32,
     /// When the broker was last found full.
     full_at: Option<Mono>,
+    /// Until when the broker may keep [`MANY`] acknowledged entries, because they are young.
+    keeps_many_until: Mono,
+    /// The streams that need no trim while the broker is quiet, and until when.
+    needless_until: BTreeMap<u16, Mono>,
     /// Streams to trim as soon as no trim is outstanding.
     urgent: BTreeSet<u16>,
     /// The subscription's retention has been offered to the broker.
@@ -66,6 +76,15 @@ impl Trim {
         self.acked > 0 || self.planned
     }
 
+    /// Whether the broker was full recently, or a trim would free many entries if it became full.
+    pub(super) fn may_free_much(&self, now: Mono) -> bool {
+        self.acked >= MANY || now < self.keeps_many_until || self.is_urgent(now)
+    }
+
+    fn is_urgent(&self, now: Mono) -> bool {
+        self.full_at.is_some_and(|full_at| now < full_at + URGENT_FOR)
+    }
+
     /// Takes over the acknowledgement count of another reader of the same store.
     pub(super) fn absorb(&mut self, other: &mut Self) {
         self.acked += core::mem::take(&mut other.acked);
@@ -80,9 +99,10 @@ impl Consumer {
             return;
         }
         reader.trim.acked += entries;
+        reader.trim.needless_until.remove(&stream);
         if reader.trim.acked >= EAGER_AFTER && reader.trim.outstanding == 0 {
             self.trim(at, cx);
-        } else if reader.trim.full_at.is_some_and(|full_at| cx.now.mono < full_at + URGENT_FOR) {
+        } else if reader.trim.is_urgent(cx.now.mono) {
             reader.trim.urgent.insert(stream);
             self.trim_urgent(at, cx);
         } else if !reader.trim.planned {
@@ -139,15 +159,20 @@ impl Consumer {
     }
 
     pub(super) fn trim(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let (now, is_quiet) = (cx.now.mono, self.is_quiet(at, cx.now.mono));
         let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live() || reader.trim.outstanding > 0 {
             return;
         }
-        reader.trim.acked = 0;
+        if core::mem::take(&mut reader.trim.acked) >= MANY {
+            reader.trim.keeps_many_until = now + Duration::from_millis(YOUNG_MS.into());
+        }
+        reader.trim.needless_until.retain(|_, until| is_quiet && now < *until);
         // A stopping consumer has released its partitions, so it trims all streams.
         let is_ours = |stream: &u16| self.stop.is_some() || reader.may_read(*stream);
+        let is_needed = |stream: &u16| !reader.trim.needless_until.contains_key(stream);
         let streams: alloc::vec::Vec<u16> =
-            reader.streams.existing().map(|(_, stream)| stream).filter(is_ours).collect();
+            reader.streams.existing().map(|(_, stream)| stream).filter(is_ours).filter(is_needed).collect();
         for stream in streams {
             self.trim_stream(at, stream, cx);
         }
@@ -193,7 +218,10 @@ impl Consumer {
         }
         let mut own = VersionedRetention::default();
         let trimmed = Trimmed::read(reply.view(), if is_retry_stream(stream) { &mut own } else { &mut self.retention });
-        if let Some(reader) = self.readers.get(at) {
+        if let Some(reader) = self.readers.get_mut(at) {
+            if Trimmed::is_needless(reply.view()) {
+                reader.trim.needless_until.insert(stream, cx.now.mono + TRUSTED_FOR);
+            }
             report_trim(trimmed, self.spec.topic.name(), reader.session.endpoint(), cx);
         }
         match trimmed {

@@ -6,6 +6,7 @@ mod application;
 mod bootstrap;
 mod bugs;
 mod controls;
+mod costs;
 mod debounce;
 mod dedupe;
 mod determinism;

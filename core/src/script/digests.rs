@@ -7,9 +7,9 @@ pub(super) const DIGESTS: &[&str] = &[
     "b6fa0f9ca844287ae2c38983ead849e73c1abeb9", // CallRecover
     "3dd098331d2a09c7f68f972d6e85f32aad01d75f", // CallTake
     "4da108c3bd8bb09399ca49208f2a37a7417edfe6", // Cancel
-    "8ba06fe20d62bc719b03c6aad60fc52edbfa1e4d", // Claim
+    "32ae5a72b34265c308c453833b55a531d1f13d36", // Claim
     "0a16627dea851e822332eec4bcc83255c0da7836", // Dead
-    "fbeacfaeb38492a3c233b329b74928fcfa53fd7b", // Due
+    "659ba0a6c086fd5dae6143511a85433274f81cd9", // Due
     "8d113ec776a767d281b3a8d2304610b9eb81e48d", // Ensure
     "571b66c57bd7e023a533457394950480dac86817", // Leave
     "09e0b043e55dcffaa1dd311a28fe043e13b9c637", // ListBack
@@ -19,24 +19,24 @@ pub(super) const DIGESTS: &[&str] = &[
     "7d1ee2f941820e177076388b15afbc766bfee23e", // ListTake
     "aebe97bb07ae93b2901bf0fc3f17bfc3ac346ecb", // Move
     "b0349b3a7d253bbe0fa79ec4706bff63c645fd2b", // Note
-    "b8afb176309532fd9b89b2899eb7b6a582d547ce", // Once
+    "0185f69d46b0eb78c3bd4b642de33a369406303a", // Once
     "cdebfb8d884e1942b217282f45a3f9d7fc2a4095", // Put
     "2c1234e39422010059dee230f18226ab89d1ab46", // Reap
     "b5ec40bfc0220ea3c679c9710f0aa2cac4764ed5", // Rejoin
     "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53", // Release
     "6ac14fa09cba5249e894010705f8d81320031a39", // Renew
     "a139ce94b90fa5cde6bf70516cd1d90d34d0c98e", // Replay
-    "e12ef9c27fe9def759f6bae909bfe22ac56e93e9", // Retry
+    "883a05834e756c611a72a4470de36b9381221c33", // Retry
     "d9b1a204c41e3f95b50033c5d4391caf702f9677", // Schedule
     "80de084a1698a9741e09af094dfe2814a8af8174", // Skip
     "acfff414f7cb8c9b7973b90abe7c436d22683fc4", // Start
     "5676994c293ad0058782b202f44a10b567a08828", // Tail
     "e2f04105cbee56f2974f397d87a5e39443492ef2", // Take
     "5efbde9c3f44355041ebe09b1b391a2e1ae596fb", // Tick
-    "b2314c6bfe77c55b9a9da3d5d05fba2eae02c57c", // Trim
+    "030a26814e2d8d1af3c81ae272cd57436415b4d1", // Trim
     "7eb5a3710af8d4fc31f5419e35e5f0d83a909666", // Waits
-    "affef4903f833b91504b5bf69b8ad701d079e11e", // FreeHandled
-    "6411d5c6fbc80dcb231186b4be397c33c8777b4b", // TakeTurns
+    "0f07cc1c7401b98f91eb41ccec0e134530401d35", // FreeHandled
+    "ad9edf42c3cc48b9f8f769ad38ef1edc3cfe52b0", // TakeTurns
     "f569e5ec9fa3667fdac41e64ef2d7d18bd1c2fad", // Turn
     "7a42e89ebac209cc71b12894aa7a351725172a91", // CallCensus
     "dde236d86a8c69e7d6c425b1d1231c8be9ac81b8", // CheckScripts
@@ -54,9 +54,9 @@ pub(super) const DIGESTS: &[&str] = &[
     "b72dcc5aa9ee8940ef4f7efd41ea62b396d66602", // Recur
     "76ea336a6e17a70b8d75753bc7673477fa1c73ef", // Refund
     "a54f34cdf027bff2bcc8c0d12cc743399c77deb4", // Tokens
-    "e21dfd1c2fbde91d4d195bb73d76384a57fc85ea", // Track
+    "18d4df80d3abb6036d4fcd2ca47f6332baf85b59", // Track
     "509406b6c2b857406c89a9b1b405cb249d6b73fd", // Views
-    "ca42abc21077cee93a29517649c1e4cb04db5d4a", // FindJob
+    "6de3b7a5e9f1b8e343d9bb34e9b2366accbbc0bc", // FindJob
     "ac80f999ac334fd75076036884e401edbb0c29da", // Added
     "84289afc3f712df1457c75c80acfcaacf6f4f1cb", // BucketPut
     "99979dbcf3bc0086241ace04aab778c33c7aa680", // CheckAcl
@@ -83,7 +83,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "284016890ddec22bfde27c0b4aa34edda4a71334", // QueuePage
     "65418745c3a157608e6c68db290d52e4b3e68ab1", // QueueRemove
     "0e6d54535b604da8fb795608410e9fde95db7b05", // RecordsGet
-    "8565fc09ebb517be159db0eaa23398f6a566a4b2", // RecordsPut
+    "18f3d816792dbd5b9ca497a3f1a235b12c573c26", // RecordsPut
     "6d656dd3d868955f391b516e257299756a078767", // ReleaseBacklog
     "e3e9ccfa8ca6fbcbedddefa66e3834f9743f56f9", // RemoveBacklog
     "473cea07f583c796ca00f4c1a27e30a23d11ed44", // ReorderLock

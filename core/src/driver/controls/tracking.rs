@@ -108,7 +108,7 @@ impl Update {
         match (self.state, self.started) {
             (Running, None) => "starting",
             (Running, _) if self.is_replay => "replaying",
-            (Done, Some(at)) if self.run == Run::FIRST && now < at + QUICK => "quick",
+            (Done, Some(at)) if now < at + QUICK => "quick",
             (state, _) => state.name(),
         }
     }

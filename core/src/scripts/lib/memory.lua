@@ -1,10 +1,9 @@
 local NAMESPACE = namespace()
 local NOTHING = NAMESPACE .. 'streaming:mq:nothing'
--- A full server refuses only the first write of a script, so call is_full() before any write. It needs no INFO.
-local function is_full()
-  local r = redis.pcall('SET', NOTHING, '', 'XX')
-  return type(r) == 'table' and string.find(r.err or '', 'OOM ') ~= nil
-end
+-- A full server refuses only the first write of a script, so call is_full() before any write, or check the reply to
+-- that write. Neither needs INFO.
+local function is_oom(r) return type(r) == 'table' and string.find(r.err or '', 'OOM ') ~= nil end
+local function is_full() return is_oom(redis.pcall('SET', NOTHING, '', 'XX')) end
 -- used_memory and maxmemory; both 0 if INFO is forbidden.
 local function memory_use()
   local info = redis.pcall('INFO', 'memory')

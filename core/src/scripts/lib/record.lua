@@ -41,11 +41,12 @@ local function record_times(written, expires, now)
   return { text = string.format(' %.0f %.0f\n', written, expires), left = left, ttl = whole(left + 1000) }
 end
 -- `head` is "STATE ATTEMPT PROGRESS", and `ttl` is the key's. `brokers` is how many the consumer reaches.
--- A key of another type is left alone.
+-- Returns the reply to HSET. A key of another type is left alone.
 local function write_record(key, group, run, head, text, times, ttl, brokers)
-  if type(redis.pcall('HSET', key, group, head .. times.text .. text)) ~= 'number' then return end
-  if run > 0 then
-    redis.call('HSET', key, group .. ':run', 'run ' .. (brokers or 0) .. ' ' .. whole(run) .. times.text)
-  end
-  if ttl < times.left + 500 then redis.call('PEXPIRE', key, times.ttl) end
+  local value = head .. times.text .. text
+  local run_value = run > 0 and 'run ' .. (brokers or 0) .. ' ' .. whole(run) .. times.text
+  local reply = run_value and redis.pcall('HSET', key, group, value, group .. ':run', run_value)
+    or redis.pcall('HSET', key, group, value)
+  if type(reply) == 'number' and ttl < times.left + 500 then redis.call('PEXPIRE', key, times.ttl) end
+  return reply
 end

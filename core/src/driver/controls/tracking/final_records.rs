@@ -51,7 +51,9 @@ impl Batch {
         if let Some(own) = io.brokers.with_store_of(io.engine, first.broker) {
             // If a failover undoes a success, deduplication skips the job instead of recording it again.
             if let Some(second) = first.source.spec.dedupe.and_then(|_| io.brokers.next_to(own)) {
-                let done: Vec<Update> = self.records.iter().filter(|record| record.state == Done).cloned().collect();
+                let done = self.records.iter().filter(|record| record.state == Done);
+                // The second broker has no record of the start.
+                let done: Vec<Update> = done.map(|record| Update { started: None, ..record.clone() }).collect();
                 if let Some(call) = super::write_call(&done, io) {
                     io.send(second, call, Tag::Records(Vec::new()));
                 }

@@ -36,7 +36,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "030a26814e2d8d1af3c81ae272cd57436415b4d1", // Trim
     "7eb5a3710af8d4fc31f5419e35e5f0d83a909666", // Waits
     "0f07cc1c7401b98f91eb41ccec0e134530401d35", // FreeHandled
-    "ad9edf42c3cc48b9f8f769ad38ef1edc3cfe52b0", // TakeTurns
+    "9c06f2f7a7ae2aeb52afed4f0d63d2a7ed156543", // TakeTurns
     "f569e5ec9fa3667fdac41e64ef2d7d18bd1c2fad", // Turn
     "7a42e89ebac209cc71b12894aa7a351725172a91", // CallCensus
     "dde236d86a8c69e7d6c425b1d1231c8be9ac81b8", // CheckScripts
@@ -94,7 +94,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "007a8084905c8c5b960d536879ab2c9a90b918d5", // RunNow
     "880e7b69ec7e3c181cc3852e595efcd48162dc5d", // ScanDatabase
     "7fac18030dfc48146dc8db51f457ac783277befa", // TakeBacklog
-    "607a22a629e0d1ddec880abc958ecce33641ba15", // Tenants
+    "af87ab3c12a525697c1f43af55c534fe0f8e9972", // Tenants
     "ab71efc61f73c80011864061e5f33914ab1cc991", // TopicSettings
     "aa46643736c0a5755cbd7e9258ab21119c44e31f", // Unlock
     "96fe8ca98d0864030e78c635c53f5a86bb49d955", // UnmarkShutdown

@@ -126,26 +126,44 @@ local function passes_order(q, stream, id)
   return not key
 end
 
--- Removes ids from the front of a queue while `wants()` and `accepts(stream, id)`. Returns whether any are left.
+-- Passes ids from the front of a queue to `accepts(stream, id)` while `wants()`. Returns a visit for end_visits(),
+-- with the number of ids `removed`, and the last member that it took from with the `rest` of that.
 local function dequeue(q, name, wants, accepts)
-  local queues, removed, is_empty, is_refused = q.base .. 'queues', 0, false, false
+  local visit, is_refused = { name = name, removed = 0 }, false
   while wants() and not is_refused do
-    local member, stream, ids = queue_head(queues, name)
-    if not member then is_empty = true; break end
+    if visit.member then redis.call('ZREM', q.base .. 'queues', visit.member) end
+    local member, stream, ids = queue_head(q.base .. 'queues', name)
+    visit.member, visit.is_empty = nil, not member
+    if not member then break end
     local at = 1
     while at <= #ids and wants() and not is_refused do
       local id = string.match(ids, '^ (%S+)', at)
-      if accepts(stream, id) then at, removed = at + #id + 1, removed + 1 else is_refused = true end
+      if accepts(stream, id) then at, visit.removed = at + #id + 1, visit.removed + 1 else is_refused = true end
     end
-    if at > 1 then
-      if at <= #ids then redis.call('ZADD', queues, '0', queue_member(name, stream, string.sub(ids, at))) end
-      redis.call('ZREM', queues, member)
+    if at > 1 then visit.member, visit.rest = member, at <= #ids and queue_member(name, stream, string.sub(ids, at)) end
+  end
+  return visit
+end
+
+-- Removes the accepted ids from the index. Returns the visits whose queues have ids left.
+local function end_visits(q, visits)
+  local members, rests, left, emptied, waits = {}, {}, {}, {}, {}
+  for _, visit in ipairs(visits) do
+    local name, change = visit.name, string.format('%d', -visit.removed)
+    members[#members + 1] = visit.member
+    if visit.rest then rests[#rests + 1], rests[#rests + 2] = '0', visit.rest end
+    if not visit.is_empty and tonumber(redis.call('ZADD', q.base .. 'sizes', 'INCR', change, name)) > 0 then
+      left[#left + 1] = visit
+    else
+      emptied[#emptied + 1], waits[#waits + 1] = name, 'throttled:' .. name
     end
   end
-  local change = string.format('%d', -removed)
-  if not is_empty and tonumber(redis.call('ZADD', q.base .. 'sizes', 'INCR', change, name)) > 0 then return true end
-  redis.call('ZREM', q.base .. 'sizes', name)
-  redis.call('ZREM', q.base .. 'turns', name)
-  redis.call('HDEL', q.base .. 'state', 'throttled:' .. name)
-  return false
+  if rests[1] then redis.call('ZADD', q.base .. 'queues', unpack(rests)) end
+  if members[1] then redis.call('ZREM', q.base .. 'queues', unpack(members)) end
+  if emptied[1] then
+    redis.call('ZREM', q.base .. 'sizes', unpack(emptied))
+    redis.call('ZREM', q.base .. 'turns', unpack(emptied))
+    redis.call('HDEL', q.base .. 'state', unpack(waits))
+  end
+  return left
 end

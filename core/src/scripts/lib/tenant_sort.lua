@@ -1,5 +1,6 @@
 -- Fills and repairs tenant queues. Needs lib/memory.lua and lib/tenant_queues.lua.
 -- An index also has the numbers of its `first` and `last` stream, and `is_own` if the caller owns its partition.
+-- Its function `takes_alone(q, stream, entry)` returns true if it takes the only unread entry, which stays unsorted.
 -- A `budget` has the `entries` and `bytes` that one script may still examine, and `is_full` for the server's memory.
 local QUEUE_KEYS = 'queues turns sizes order state'
 
@@ -82,6 +83,8 @@ local function sort_page(q, streams, count, budget)
   for _, read in ipairs(reply or {}) do
     local key, entries, args = read[1], read[2], {}
     while at < #streams and words[at] ~= key do at = at + 1 end
+    local is_alone = #reply == 1 and #entries == 1 and count ~= '1'
+    if is_alone and q.takes_alone(q, streams[at], entries[1]) then break end
     for i = 1, #entries do args[i] = entries[i][1] end
     args[#args + 1], args[#args + 2], args[#args + 3] = 'RETRYCOUNT', '0', 'JUSTID'
     redis.call('XCLAIM', key, GROUP, WAITING, '0', unpack(args))

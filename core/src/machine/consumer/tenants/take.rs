@@ -81,6 +81,7 @@ impl Takes {
     }
 
     pub(in crate::machine::consumer) fn on_broker_unready(&mut self) {
+        self.is_wanted = self.is_wanted();
         self.resumed.clear();
     }
 
@@ -93,12 +94,16 @@ impl Takes {
     }
 
     pub(in crate::machine::consumer) fn is_wanted(&self) -> bool {
-        self.is_wanted
+        self.is_wanted || !self.resumed.is_empty()
     }
 
     /// Whether the last take found the queues empty.
     pub(in crate::machine::consumer) fn found_nothing(&self) -> bool {
-        !(self.is_wanted || self.has_waits || self.has_skipped || self.is_running())
+        !(self.expects_entries() || !self.resumed.is_empty() || self.is_running())
+    }
+
+    fn expects_entries(&self) -> bool {
+        self.is_wanted || self.has_waits || self.has_skipped
     }
 
     /// A wait on the read connection has ended. A watcher looks for entries that were put back, and others for news of waits.
@@ -112,7 +117,6 @@ impl Takes {
 
     pub(super) fn resume(&mut self, tenant: &[u8]) {
         self.resumed.insert(tenant.into());
-        self.is_wanted = true;
     }
 
     pub(super) fn on_put_back(&mut self, queue: Option<QueueId>) {
@@ -178,7 +182,7 @@ impl Reader {
     /// Makes a take due if a wait has found entries, or if a wait would need the positions that a take returns.
     fn gather_news(&mut self, order: Order, now: Mono) {
         let is_unknown = |(_, stream)| self.fetch.watch.position(stream).is_none() && self.may_take(stream, order);
-        let is_resting = !self.takes.is_wanted && !self.takes.is_running();
+        let is_resting = !self.takes.is_wanted() && !self.takes.is_running();
         let lacks_position = is_resting && self.watches(now) && self.readable().any(is_unknown);
         self.takes.is_wanted |= self.fetch.watch.take_news() | lacks_position;
     }
@@ -189,7 +193,10 @@ impl Reader {
             self.streams.existing().map(|(_, of)| of).filter(|of| self.may_take(*of, order)).collect();
         let visited = streams.partition_point(|stream| *stream <= self.takes.last_stream);
         streams.rotate_left(visited);
-        streams.iter().map(|stream| format!("{stream} ")).chain(self.watches(now).then(|| "?".into())).collect()
+        // The tenant of a job that has ended may have a queue only because another consumer has put a message back.
+        let only_resumes = (!self.takes.expects_entries() && self.outbox.put_backs.is_empty()).then(|| "!".into());
+        let numbers = streams.iter().map(|stream| format!("{stream} "));
+        only_resumes.into_iter().chain(numbers).chain(self.watches(now).then(|| "?".into())).collect()
     }
 }
 
@@ -198,7 +205,7 @@ impl Consumer {
     pub(in crate::machine::consumer) fn flush_takes(&mut self, cx: &mut Cx<'_>) {
         let (is_reading, had_credit) = (self.stop.is_none() && !self.paused, self.free() > 0);
         self.readers.iter_mut().for_each(|reader| reader.gather_news(self.spec.order, cx.now.mono));
-        let wants = |reader: &Reader| is_reading && reader.takes.is_wanted && reader.could_take();
+        let wants = |reader: &Reader| is_reading && reader.takes.is_wanted() && reader.could_take();
         let mut wanting: u32 = self.readers.iter().map(|reader| u32::from(wants(reader))).sum();
         let mut by_turn: SmallVec<[_; 8]> =
             self.readers.indexed().map(|(reader, at)| (reader.takes.turn, at)).collect();
@@ -215,7 +222,7 @@ impl Consumer {
                 self.send_take(at, None, cx);
             } else if wants(reader) && self.credit.reserved() == 0 {
                 self.pass_on(at, cx);
-            } else if is_reading && !reader.takes.is_wanted && reader.could_read() {
+            } else if is_reading && !reader.takes.is_wanted() && reader.could_read() {
                 self.await_entries(at, had_credit, cx);
             }
         }
@@ -265,6 +272,11 @@ impl Consumer {
         deliveries: &mut Deliveries,
         cx: &mut Cx<'_>,
     ) {
+        if reply.view().as_int() == Some(0) {
+            // No resumed tenant had a queue, so the script has done nothing.
+            self.end_take(at);
+            return;
+        }
         let Some(taken) = Taken::parse(reply) else { return self.on_take_refused(at, reply, deliveries, cx) };
         let (Some(asked), Some(reader)) = (self.end_take(at), self.readers.get_mut(at)) else { return };
         for wait in reader.outbox.put_backs.confirm().into_iter().filter(|wait| !wait.is_zero() && *wait <= OWN_WAIT) {

@@ -98,10 +98,10 @@ catalogue! {
         CountWaiting: "count" uses ownership;
         Expiring: "expiring";
         Marked: "marked" uses marks;
-        Permits: "permits";
+        Permits: "permits" uses forced;
         Recur: "recur";
         Refund: "refund";
-        Tokens: "tokens";
+        Tokens: "tokens" uses forced;
         Track: "track" uses namespace, memory, run, record, marks;
         Views: "views";
     }

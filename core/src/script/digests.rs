@@ -50,10 +50,10 @@ pub(super) const DIGESTS: &[&str] = &[
     "f4e5d4c4918abbce5707a382f48898dddf35905f", // CountWaiting
     "57ff76d0e6c290b13cc994d9a1b464392e6ac18c", // Expiring
     "05d89a928de269924df983f70fe1bd23b5ba5d5c", // Marked
-    "1ae3359818adb100629612129c850c1c6897f42f", // Permits
+    "cc52f4d6f9afb8b932357e46412616d726727e9f", // Permits
     "b72dcc5aa9ee8940ef4f7efd41ea62b396d66602", // Recur
     "76ea336a6e17a70b8d75753bc7673477fa1c73ef", // Refund
-    "a54f34cdf027bff2bcc8c0d12cc743399c77deb4", // Tokens
+    "f34dbfd559cd81f592a272bec6cb47cc2a008ad0", // Tokens
     "18d4df80d3abb6036d4fcd2ca47f6332baf85b59", // Track
     "509406b6c2b857406c89a9b1b405cb249d6b73fd", // Views
     "6de3b7a5e9f1b8e343d9bb34e9b2366accbbc0bc", // FindJob

@@ -252,7 +252,10 @@ impl Gates {
             let io = &mut self.shared.io(engine, now);
             match tag {
                 Tag::None => {}
-                Tag::Admission(tag) => self.admission.on_response(tag, &response, &mut self.shared.context(now.mono)),
+                Tag::Admission(tags) => {
+                    let cx = &mut self.shared.context(now.mono);
+                    tags.into_iter().for_each(|tag| self.admission.on_response(tag, &response, cx));
+                }
                 Tag::Views(store) => {
                     self.shared.has_new_view |= self.shared.brokers.on_surveyed(store, &response, now.mono);
                 }
@@ -303,7 +306,7 @@ impl Gates {
         for output in core::mem::take(&mut self.shared.outputs) {
             let io = &mut self.shared.io(engine, now);
             match output {
-                Output::Call(broker, call, tag) => io.send(broker, call, tag.map_or(Tag::None, Tag::Admission)),
+                Output::Call(broker, call, tags) => io.send(broker, call, Tag::Admission(tags)),
                 Output::Warning(warning) => io.warn(warning),
                 Output::PermitsLost(of, name) => {
                     self.gates.values_mut().for_each(|gate| gate.on_permits_lost(of, &name, &mut self.records, io));

@@ -22,7 +22,7 @@ pub(super) enum Tag {
     /// A handle, which awaits the reply.
     Handle(Ticket),
     Gate(SubId, GateTag),
-    Admission(CallTag),
+    Admission(Vec<CallTag>),
     /// The views that this store lists.
     Views(u64),
     /// The final records of jobs, which outlive their subscription. Empty for a copy, which is not sent again.

@@ -2,6 +2,7 @@
 //!
 //! A request goes to the [record brokers](super::super::pair) of the key in order, and gets the least that any grants.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -24,12 +25,15 @@ use crate::key::{self, Key};
 use crate::mutant::Mutant;
 use crate::name::MessageId;
 use crate::rng::Rng;
+use crate::script::Lua;
 use crate::time::Mono;
 
 /// A request that takes longer counts as a wait.
 const SLOW: Duration = Duration::from_millis(100);
 /// The shortest wait of a tenant, so that a high rate is served in batches.
 const LEAST_WAIT: Duration = Duration::from_millis(20);
+/// The most tenants in one script for permits.
+const BATCH: usize = 64;
 
 /// The inputs and the outputs of one step of the admission.
 pub(in crate::driver::controls) struct Context<'a> {
@@ -43,8 +47,8 @@ pub(in crate::driver::controls) struct Context<'a> {
 }
 
 pub(in crate::driver::controls) enum Output {
-    /// Without a tag, the reply is not needed.
-    Call(BrokerId, Command, Option<CallTag>),
+    /// A script, with a tag for each call in it whose reply is needed.
+    Call(BrokerId, Command, Vec<CallTag>),
     Warning(Diagnostic),
     /// The messages that have permits of this allowance and limit must stop.
     PermitsLost(AllowanceId, String),
@@ -60,6 +64,8 @@ pub(in crate::driver::controls) struct AllowanceId {
 pub(in crate::driver::controls) struct CallTag {
     pub(super) allowance: AllowanceId,
     number: u64,
+    /// The call's position in its script.
+    position: usize,
 }
 
 /// What the allowances of one bound have in common.
@@ -68,13 +74,15 @@ pub(super) struct Shared {
     /// The worker's name in the records of permits.
     holder: String,
     calls: u64,
+    /// The calls for permits since the last decision.
+    unsent: BTreeMap<BrokerId, Vec<(CallTag, Key, Vec<Bytes>)>>,
     opens_at: Mono,
     fault: Option<Diagnostic>,
 }
 
 impl Shared {
     pub(super) fn new(bound: Bound, holder: String) -> Self {
-        Self { bound, holder, calls: 0, opens_at: Mono(0), fault: None }
+        Self { bound, holder, calls: 0, unsent: BTreeMap::new(), opens_at: Mono(0), fault: None }
     }
 
     pub(super) fn bound(&self) -> &Bound {
@@ -93,9 +101,26 @@ impl Shared {
         self.opens_at <= now && brokers.may_grant(now)
     }
 
+    /// Ends a decision. The calls of all tenants to one broker share a script.
+    pub(super) fn flush(&mut self, cx: &mut Context<'_>) {
+        for (broker, all) in mem::take(&mut self.unsent) {
+            for calls in all.chunks(BATCH) {
+                let keys: Vec<Key> = calls.iter().map(|(_, key, _)| key.clone()).collect();
+                let arguments = calls.iter().flat_map(|(.., arguments)| arguments.iter().cloned());
+                let tags = calls.iter().enumerate().map(|(position, (tag, ..))| CallTag { position, ..*tag });
+                cx.outputs.push(Output::Call(broker, Lua::Permits.call(&keys, arguments), tags.collect()));
+            }
+        }
+    }
+
     fn next_tag(&mut self, allowance: AllowanceId) -> CallTag {
         self.calls += 1;
-        CallTag { allowance, number: self.calls }
+        CallTag { allowance, number: self.calls, position: 0 }
+    }
+
+    fn queue_call(&mut self, broker: BrokerId, tag: CallTag, key: &Key, permits: &Permits, queues: &[u64]) {
+        let arguments = permits.arguments(&self.holder, tag.number, queues);
+        self.unsent.entry(broker).or_default().push((tag, key.clone(), arguments));
     }
 }
 
@@ -253,8 +278,7 @@ impl Allowance {
                 if self.request.is_none() && permits.flush(self.reserved, is_active, cx.now) {
                     for broker in cx.brokers.of_limit(self.key.as_str()) {
                         let tag = shared.next_tag(self.id);
-                        let call = permits.call(&self.key, (&shared.holder, tag.number), &[]);
-                        cx.outputs.push(Output::Call(broker, call, Some(tag)));
+                        shared.queue_call(broker, tag, &self.key, permits, &[]);
                     }
                 }
             }
@@ -277,18 +301,20 @@ impl Allowance {
             return self.end(request, sent, shared, cx);
         };
         let tag = shared.next_tag(self.id);
-        let call = match &self.stock {
-            Stock::Permits(permits) => permits.call(&self.key, (&shared.holder, tag.number), &request.queues[..count]),
-            Stock::Tokens(tokens) => tokens.call(&self.key, &request.queues[..count], spare, request.asked > 0),
-        };
-        cx.outputs.push(Output::Call(*broker, call, Some(tag)));
+        match &self.stock {
+            Stock::Permits(permits) => shared.queue_call(*broker, tag, &self.key, permits, &request.queues[..count]),
+            Stock::Tokens(tokens) => {
+                let call = tokens.call(&self.key, &request.queues[..count], spare, request.asked > 0);
+                cx.outputs.push(Output::Call(*broker, call, [tag].into()));
+            }
+        }
         (request.asked, request.call) = (request.asked + 1, tag.number);
         self.request = Some(request);
     }
 
     pub(super) fn on_response(&mut self, tag: CallTag, response: &Response, shared: &mut Shared, cx: &mut Context<'_>) {
         let grant = match &mut self.stock {
-            Stock::Permits(permits) => permits.on_response(response),
+            Stock::Permits(permits) => permits.on_response(response, tag.position),
             Stock::Tokens(_) => response.result.as_ref().ok().and_then(Tokens::parse),
         };
         let Some(mut request) = self.request.take_if(|request| request.call == tag.number) else { return };

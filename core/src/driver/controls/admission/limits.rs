@@ -185,6 +185,7 @@ impl Limits {
                 allowance.flush(*subscriptions > 0, shared, cx);
                 (tenant.is_none() && *subscriptions > 0) || !allowance.is_unused(cx.now)
             });
+            shared.flush(cx);
             *subscriptions > 0 || !allowances.is_empty()
         });
     }

@@ -4,13 +4,13 @@
 //! returns permits and informs a new record broker.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::super::script::{Response, numbers, word};
+use bytes::Bytes;
+
+use super::super::script::{Response, word};
 use super::allowance::{AllowanceId, Context, Grant};
-use crate::command::Command;
-use crate::key::Key;
-use crate::script::Lua;
 use crate::time::Mono;
 
 const LEASE: Duration = Duration::from_secs(15);
@@ -117,9 +117,11 @@ impl Permits {
         }
     }
 
-    /// Applies the reply to any call.
-    pub(super) fn on_response(&mut self, response: &Response) -> Option<Grant> {
-        let &[granted, pressure, wait_ms] = &numbers(response.result.as_ref().ok()?)[..] else { return None };
+    /// Applies the reply to any call, which has this `position` in its script.
+    pub(super) fn on_response(&mut self, response: &Response, position: usize) -> Option<Grant> {
+        let mut numbers = response.result.as_ref().ok()?.view().items()?.skip(3 * position);
+        let mut next = || u64::try_from(numbers.next()?.as_int()?).ok();
+        let (granted, pressure, wait_ms) = (next()?, next()?, next()?);
         let pressure = match pressure {
             0 => Pressure::None,
             1 => Pressure::Contended,
@@ -173,10 +175,10 @@ impl Permits {
         Some(self.unused_since? + if self.pressure == Pressure::None { LINGER } else { CONTENDED_LINGER })
     }
 
-    /// The call with this `number`, which states the held permits and asks for one more for each of `queues`.
-    pub(super) fn call(&self, key: &Key, (holder, number): (&str, u64), queues: &[u64]) -> Command {
+    /// The arguments of the call with this `number`, which states the held permits and asks for one more for each of `queues`.
+    pub(super) fn arguments(&self, holder: &str, number: u64, queues: &[u64]) -> Vec<Bytes> {
         let numbers = [number, self.held as u64, queues.len() as u64, self.limit as u64, LEASE.as_millis() as u64];
-        let queue = self.id.tenant.and(queues.first()).map(word);
-        Lua::Permits.call(core::slice::from_ref(key), [word(holder)].into_iter().chain(numbers.map(word)).chain(queue))
+        let queue = self.id.tenant.and(queues.first()).map(word).unwrap_or_default();
+        [word(holder)].into_iter().chain(numbers.map(word)).chain([queue]).collect()
     }
 }

@@ -135,7 +135,7 @@ impl Tokens {
         cx.outputs.push(Output::Call(
             broker,
             Lua::Refund.call(from_ref(key), [receipt, self.interval(), word(unused)]),
-            None,
+            Vec::new(),
         ));
     }
 

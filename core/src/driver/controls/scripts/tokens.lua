@@ -22,10 +22,9 @@ if places > 0 then
   line = place + places * interval
 end
 local stored = string.format('%.2f', due)
-redis.call('HDEL', KEYS[1], '') -- a full server accepts this write, and then the others
 local queued = tonumber(state[4]) or 0
 if state[4] and state[3] ~= ARGV[1] then queued = 0 * redis.call('PEXPIRE', KEYS[1], 0) end
-redis.call('HSET', KEYS[1], 'next', stored, 'line', string.format('%.0f', line), 'interval', ARGV[1])
+set_even_if_full(KEYS[1], 'next', stored, 'line', string.format('%.0f', line), 'interval', ARGV[1])
 local function wait_for(time) return math.max(0, math.ceil(time - early - now)) end
 local reply = { granted, spare, not ARGV[7] and wait_for(place) or nil }
 for i = 7, #ARGV do

@@ -254,7 +254,8 @@ mod controls {
     pub(crate) const VIEWS: &str = "streaming:mq:views";
     /// The sorted set of the groups that have reached a limit, as `TOPIC GROUP`, scored by expiry.
     pub(crate) const THROTTLED: &str = "streaming:mq:throttled";
-    /// The sorted set of schedules as `TOPIC:NAME`, scored by the last time that a scheduler ran.
+    /// The sorted set of schedules as `TOPIC:NAME`, scored by the last time that a scheduler ran. The member
+    /// `TOPIC:NAME IDENTITY` has that time for one expression or period.
     pub(crate) const SCHEDULES: &str = "streaming:mq:schedules";
     /// A `SCAN` pattern for all [`job`] keys and [`cancel_marks`].
     pub(crate) const JOBS: &str = "streaming:mq:job:*";

@@ -270,6 +270,8 @@ mutants! {
     TurnKept, "turn-kept", "the script leaves a tenant that it has served at the front";
     OtherPermitsIgnored, "other-permits-ignored", "the script grants permits without counting those of other workers";
     TickUnclaimed, "tick-unclaimed", "a scheduler sends a tick without its claim";
+    LostScheduleUnnoticed, "lost-schedule-unnoticed", "a heartbeat does not report that a broker has lost its schedules";
+    WaitIgnoresMarks, "wait-ignores-marks", "a wait looks for cancel marks only in its lookups";
     OneRecordBroker, "one-record-broker", "limits, ticks and cancel marks are checked on one broker instead of two";
     TenantsShareQueue, "tenants-share-queue", "all tenants wait in one queue";
     PutBackOvertaken, "put-back-overtaken", "a message that waits for a limit is overtaken by the next of its key";
@@ -350,6 +352,8 @@ impl Mutant {
             Self::TurnKept => (Lua::TakeTurns, "if served[1] then", "if false then"),
             #[cfg(feature = "std")]
             Self::OtherPermitsIgnored => (Lua::Permits, "total = total + count", ""),
+            #[cfg(feature = "std")]
+            Self::LostScheduleUnnoticed => (Lua::Heartbeat, "return added", "return 0"),
             _ => return None,
         };
         Some(Patch { script, from, to })

@@ -66,7 +66,7 @@ pub use key_spaces::KeySpace;
 pub use letters::Letters;
 pub use newest::NewestDeadLetters;
 pub use preview::Discarded;
-pub(super) use recurring::{ScheduleRecord, read_schedule};
+pub(super) use recurring::{RECORD_LIFETIME, ScheduleRecord, read_schedule};
 pub use reports::{GroupReport, PartitionReport, TopicOnBroker, TopicReport};
 pub use retain::Retained;
 pub use roster::{RosterEntry, RosterState};

@@ -11,6 +11,7 @@ mod gates;
 mod io;
 mod missing_tenant;
 mod pair;
+mod polls;
 mod presence;
 mod script;
 mod slots;
@@ -22,6 +23,7 @@ use alloc::format;
 
 pub(in crate::driver) use gates::Gates;
 pub(in crate::driver) use pair::DISCOVERY;
+pub(crate) use polls::{Answers, Query, QueryKind};
 pub(in crate::driver) use presence::Registration;
 pub(in crate::driver) use script::{numbers, word};
 pub(in crate::driver) use tracking::{cancelled_positions, find_cancelled};

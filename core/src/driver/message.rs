@@ -127,6 +127,8 @@ pub(crate) enum ControlRequest {
     Pair(Box<str>, Ticket),
     /// Answered with [`Completion::Script`].
     Script(BrokerId, Command, Ticket),
+    /// Answered with [`Completion::Polled`], within this period.
+    Poll(Duration, Vec<super::controls::Query>, Ticket),
 }
 
 /// What a handler reports about its job.
@@ -188,6 +190,7 @@ pub(crate) enum Completion {
     /// The record pair of a name, and a random number.
     Pair(Box<(Pair, u64)>),
     Script(Box<Result<crate::reply::Reply, Fault>>),
+    Polled(Box<super::controls::Answers>),
     /// The client's health.
     Health(Health),
     /// The current stalls.

@@ -47,7 +47,7 @@ use crate::topic::{BadName, Message};
 ///
 /// A tick is due once this host's clock and that of a broker have reached it. If its scheduler dies before the send, it is
 /// 10 s late. A schedule that has no record on any broker starts from the present, and so does one whose expression, zone or
-/// period has changed. Records expire 30 days after the last scheduler stops.
+/// period has changed. Records expire about 30 days after the last scheduler stops.
 #[derive(Clone, Debug)]
 #[must_use = "a recurring job sends nothing until you await `run`, `run_until` or `runner`"]
 pub struct Recurring {

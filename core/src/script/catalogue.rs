@@ -97,7 +97,9 @@ catalogue! {
     "driver/controls/scripts" by EVALSHA {
         CountWaiting: "count" uses ownership;
         Expiring: "expiring";
+        Heartbeat: "heartbeat";
         Marked: "marked" uses marks;
+        NewMarks: "new_marks";
         Permits: "permits" uses forced;
         Recur: "recur";
         Refund: "refund";

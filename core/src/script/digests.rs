@@ -49,9 +49,11 @@ pub(super) const DIGESTS: &[&str] = &[
     "15d082dacbe2fd27af4b9f2f2a1abe88c8d9d2cd", // WriteProbe
     "f4e5d4c4918abbce5707a382f48898dddf35905f", // CountWaiting
     "57ff76d0e6c290b13cc994d9a1b464392e6ac18c", // Expiring
+    "d4d1907f27b3331a57470d2347ba6b2ae9ba29b6", // Heartbeat
     "05d89a928de269924df983f70fe1bd23b5ba5d5c", // Marked
+    "9c750a67b9e18388b0f5ac05b71449040d2c2acc", // NewMarks
     "cc52f4d6f9afb8b932357e46412616d726727e9f", // Permits
-    "b72dcc5aa9ee8940ef4f7efd41ea62b396d66602", // Recur
+    "e1344ae8563672f18c4211f6ad1e6882c7e69c58", // Recur
     "76ea336a6e17a70b8d75753bc7673477fa1c73ef", // Refund
     "f34dbfd559cd81f592a272bec6cb47cc2a008ad0", // Tokens
     "18d4df80d3abb6036d4fcd2ca47f6332baf85b59", // Track

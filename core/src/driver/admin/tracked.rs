@@ -5,6 +5,7 @@ mod life_cycle;
 mod search;
 mod tracking;
 mod wait;
+mod watch;
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;

@@ -97,6 +97,12 @@ impl Client {
         self.sleep_between(pause.min(limit), limit).await
     }
 
+    /// Like [`poll_pause`](Self::poll_pause), but the pause lasts until `poll` completes.
+    pub(in crate::driver) async fn pausing<T>(&self, poll: impl Future<Output = T>, limit: Duration) -> T {
+        let _pause = (self.record(|_| Wait::Pause), self.record(|now| Wait::Until(now.saturating_add(limit))));
+        poll.await
+    }
+
     async fn sleep_between(&self, after: Duration, limit: Duration) -> Result<(), Stopped> {
         let _limit = self.record(|now| Wait::Until(now.saturating_add(limit)));
         match self.handle.timer(after).await {

@@ -11,6 +11,7 @@ use super::admission::{Admission, Context, Fate, Output};
 use super::gate::Gate;
 use super::io::{Io, Reports, Tag};
 use super::pair::RecordBrokers;
+use super::polls::Polls;
 use super::script::Calls;
 use super::tracking::FinalRecords;
 use crate::diagnostic::Diagnostic;
@@ -34,6 +35,7 @@ pub(in crate::driver) struct Gates {
     /// The gates of subscriptions that have ended.
     ended: Vec<Gate>,
     records: FinalRecords,
+    polls: Polls,
     shared: Shared,
     has_changed: bool,
     deadline: Option<Mono>,
@@ -75,6 +77,7 @@ impl Gates {
             admission: Admission::new(engine.client_name()),
             ended: Vec::new(),
             records: FinalRecords::default(),
+            polls: Polls::default(),
             shared: Shared {
                 brokers,
                 has_fleet_changed: false,
@@ -187,6 +190,7 @@ impl Gates {
                 let pair = if brokers.has_record(&name, now.mono) { brokers.all(&name) } else { Pair::new() };
                 completions.push(ticket, Completion::Pair(Box::new((pair, self.shared.rng.next_u64()))));
             }
+            ControlRequest::Poll(period, queries, ticket) => self.polls.add(period, queries, ticket, now.mono),
             ControlRequest::Script(broker, call, ticket) => {
                 self.shared.io(engine, now).send(broker, call, Tag::Handle(ticket))
             }
@@ -242,6 +246,7 @@ impl Gates {
             self.pass(engine, now);
             let gates = self.gates.values().flat_map(Gate::deadlines);
             let all = gates.chain(self.admission.deadlines()).chain(self.shared.brokers.deadlines());
+            let all = all.chain(self.polls.deadline());
             self.deadline = all.filter(|at| now.mono < *at && *at < Mono::NEVER).min();
         }
         self.shared.reports.take()
@@ -260,6 +265,10 @@ impl Gates {
                     self.shared.has_new_view |= self.shared.brokers.on_surveyed(store, &response, now.mono);
                 }
                 Tag::Handle(ticket) => completions.push(ticket, Completion::Script(Box::new(response.result))),
+                Tag::Poll(batch) => {
+                    let ended = self.polls.on_reply(batch, response.result.as_ref().ok());
+                    ended.into_iter().for_each(|(ticket, answers)| completions.push(ticket, answers));
+                }
                 Tag::Records(records) => self.records.on_response(records, &response, io),
                 Tag::Gate(sub, tag) => {
                     if let Some(gate) = self.gates.get_mut(&sub) {
@@ -273,6 +282,9 @@ impl Gates {
     fn pass(&mut self, engine: &mut Engine, now: Now) {
         for (store, broker, call) in self.shared.brokers.survey(self.admission.has_limits(), now.mono) {
             self.shared.io(engine, now).send(broker, call, Tag::Views(store));
+        }
+        for (broker, command, batch) in self.polls.poll_commands(now.mono) {
+            self.shared.io(engine, now).send(broker, command, Tag::Poll(batch));
         }
         self.admission.expire(&mut self.shared.context(now.mono));
         self.carry_out(engine, now);

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::admission::CallTag;
 use super::pair::RecordBrokers;
+use super::polls::Batch;
 use super::script::Calls;
 use super::tracking::Update;
 use crate::command::Command;
@@ -21,6 +22,7 @@ pub(super) enum Tag {
     None,
     /// A handle, which awaits the reply.
     Handle(Ticket),
+    Poll(Batch),
     Gate(SubId, GateTag),
     Admission(Vec<CallTag>),
     /// The views that this store lists.

@@ -2,12 +2,13 @@
 //!
 //! The brokers store the last tick that was sent. A scheduler claims the next tick on all of them, so that one shared broker
 //! is enough, sends its message, and then raises the last tick. The others keep checking until then, or until the claim
-//! expires. Between ticks, only the schedule's record [`Pair`] is written.
+//! expires. Between ticks, the schedule's record [`Pair`] only gets a heartbeat, which all schedules of a client share.
 
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::fmt;
 use core::pin::pin;
 use core::time::Duration;
@@ -18,7 +19,7 @@ use super::{Recurring, text};
 use crate::diagnostic::Diagnostic;
 use crate::driver::admin;
 use crate::driver::client::{BrokerInfo, Client, Error, Stopped};
-use crate::driver::controls::{numbers, word};
+use crate::driver::controls::{Query, QueryKind, numbers, word};
 use crate::driver::message::{Completion, ControlRequest, Fault, Pair, ToDriver};
 use crate::driver::recurring::schedule::time_of;
 use crate::driver::wakers::race;
@@ -31,9 +32,7 @@ use crate::topic::run::Run;
 
 const CLAIM: Duration = Duration::from_secs(10);
 const CLAIM_RENEWAL: Duration = Duration::from_secs(3);
-/// How long a record outlives its last scheduler.
-const RECORD: Duration = Duration::from_secs(30 * 86_400);
-/// The longest time between two writes of the record, which show that a scheduler runs.
+/// How often a scheduler shows that it runs, with a heartbeat or a write of its record.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// The pause while another scheduler has the claim, and after a failure.
 const POLL: Duration = Duration::from_millis(200);
@@ -88,6 +87,8 @@ struct Scheduler<'a> {
     ticks: Ticks<'a>,
     /// This scheduler has finished a tick that not all brokers know of.
     has_news: bool,
+    /// The record pair, if the last write has left a current record there.
+    current_on: Option<Pair>,
     /// The pause after the application has failed to build a message.
     build_pause: Duration,
     warnings: WarningLimit<60>,
@@ -102,11 +103,20 @@ impl<'a> Scheduler<'a> {
         job.report_start(now);
         let ticks = Ticks::new(&job.schedule, job.catch_up, now);
         let warnings = WarningLimit::default();
-        let mut scheduler =
-            Self { job, member, id: 0, ticks, has_news: false, build_pause: POLL, warnings, failure: None };
+        let mut scheduler = Self {
+            job,
+            member,
+            id: 0,
+            ticks,
+            has_news: false,
+            current_on: None,
+            build_pause: POLL,
+            warnings,
+            failure: None,
+        };
         // The pair may have changed while no scheduler ran.
         let (records, broker_ms) = loop {
-            match admin::read_schedule(scheduler.client(), &key::schedule(&scheduler.member)).await {
+            match admin::read_schedule(scheduler.client(), &scheduler.member, &job.schedule.identity()).await {
                 Ok(found) => break found,
                 Err(Error::Stopped) => return Err(Error::Stopped),
                 Err(error) => scheduler.warn(&error).await?,
@@ -144,13 +154,14 @@ impl<'a> Scheduler<'a> {
         let keys = [key::schedule(&self.member), key::SCHEDULES.into()];
         let (mut broker_ms, mut has_claim) = (None, tick > 0);
         let brokers = self.brokers().await?.0;
+        self.current_on = Some(brokers.iter().copied().take(2).collect());
         for (rank, broker) in brokers.into_iter().enumerate() {
             if rank >= 2 && !has_claim && !self.has_news {
                 break;
             }
             let (last, next, sent) =
                 (self.ticks.last(), self.ticks.upcoming().unwrap_or(0), self.ticks.sent().unwrap_or(0));
-            let [claim, record] = [CLAIM, RECORD].map(|time| time.as_millis() as u64);
+            let [claim, record] = [CLAIM, admin::RECORD_LIFETIME].map(|time| time.as_millis() as u64);
             let args = [last, next, if has_claim { tick } else { 0 }, self.id, claim, record, sent].map(word);
             let args = args.into_iter().chain([self.job.schedule.identity().into()]);
             let call = Lua::Recur.call(&keys, [word(&self.member)].into_iter().chain(args));
@@ -160,6 +171,8 @@ impl<'a> Scheduler<'a> {
             };
             match result.map(|reply| numbers(&reply)).as_deref() {
                 Ok(&[last, now, claimed, sent]) => {
+                    // The call has then stored an outdated next tick.
+                    self.current_on.take_if(|_| last > self.ticks.last());
                     self.ticks.finish(last);
                     self.ticks.begin(sent);
                     broker_ms = broker_ms.max(Some(now));
@@ -167,6 +180,7 @@ impl<'a> Scheduler<'a> {
                 }
                 // The other brokers decide alone.
                 Err(Fault::Refused(refused)) => {
+                    self.current_on = None;
                     self.warn(&Error::Op(crate::op::OpError::Refused(refused.clone()))).await?
                 }
                 _ => return Ok(None),
@@ -180,7 +194,9 @@ impl<'a> Scheduler<'a> {
     /// Waits for the next tick to send, and keeps the record current meanwhile.
     async fn next_due(&mut self) -> Result<u64, Stopped> {
         loop {
-            let ready = |fleet: &[BrokerInfo]| fleet.iter().filter(|of| of.ready).map(|of| of.id).collect::<Pair>();
+            let ready = |fleet: &[BrokerInfo]| -> Vec<_> {
+                fleet.iter().filter(|of| of.ready).map(|of| (of.id, of.leaving)).collect()
+            };
             let before = ready(&self.client().fleet());
             let pause = match self.write(0).await?.map(|(now, _)| self.ticks.step(now)) {
                 Some(Step::Claim(tick)) => return Ok(tick),
@@ -199,8 +215,30 @@ impl<'a> Scheduler<'a> {
                 None => POLL,
             };
             let changed = self.client().until(|fleet| ready(fleet) != before);
-            unless(changed, self.client().poll_pause(HEARTBEAT, pause)).await.transpose()?;
+            unless(changed, self.rest(pause)).await.transpose()?;
         }
+    }
+
+    /// Waits until the record must be written again. By the slowest clock, the next tick is due after `pause`.
+    async fn rest(&self, pause: Duration) -> Result<(), Stopped> {
+        let client = self.client();
+        let written = wall(client).await?;
+        // After a failed write, the pause is short.
+        let is_idle = self.ticks.idle_for(written, written).is_some_and(|left| left.min(pause) > HEARTBEAT);
+        let Some(pair) = self.current_on.as_ref().filter(|_| is_idle) else {
+            return client.poll_pause(HEARTBEAT, pause).await;
+        };
+        let subject = word(format!("{} {}", self.member, self.job.schedule.identity()));
+        while let Some(left) = self.ticks.idle_for(written, wall(client).await?) {
+            let query = |broker: &_| Query { broker: *broker, kind: QueryKind::Heartbeat, subject: subject.clone() };
+            let heartbeat = client.shared_poll(HEARTBEAT, pair.iter().map(query).collect());
+            // A frozen broker must not delay the tick.
+            let Ok(answers) = race(heartbeat, client.poll_pause(2 * HEARTBEAT, left)).await else { break };
+            if !answers?.is_some_and(|known| known.iter().all(Option::is_some)) {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Claims a tick, and skips it if it must not overlap the previous one. Returns whether to send it now.

@@ -13,6 +13,8 @@ use crate::driver::{JobStatus, Schedule, TrackedState};
 const LATE_MS: u64 = 30_000;
 /// How late a tick may become while the state of the previous one cannot be read.
 const LOOKUP_MS: u64 = 10_000;
+/// How often an idle scheduler writes its record, which keeps that from expiring.
+const REFRESH_MS: u64 = 3_600_000;
 
 /// One scheduler's position in a schedule.
 pub(super) struct Ticks<'a> {
@@ -64,7 +66,9 @@ impl<'a> Ticks<'a> {
         self.sent = records.iter().map(|record| record.sent).max()?;
         let claim = records.iter().map(|record| record.claim).max()?;
         let mut past = None;
-        if !self.is_same_schedule(newest?) {
+        // An idle scheduler does not write the record, so the last writer may not be the last that ran.
+        let last_to_run = records.iter().min_by_key(|record| record.silent_ms)?;
+        if !last_to_run.is_own_heartbeat.unwrap_or(self.is_same_schedule(newest?)) {
             // A tick of both schedules that is being sent is still owed.
             let is_owed = self.schedule.last_ms(self.last, now) == Some(claim);
             past = self.schedule.last_ms(self.last, if is_owed { claim - 1 } else { now });
@@ -127,6 +131,13 @@ impl<'a> Ticks<'a> {
         let Some(skipped) = skipped else { return Step::Claim(next) };
         self.finish(skipped);
         Step::Missed(next..=skipped)
+    }
+
+    /// The time until the next tick, unless a scheduler that wrote its record at `written` must write it again. No tick is
+    /// due before this host's clock has reached it, so the brokers need not be asked until then.
+    pub(super) fn idle_for(&self, written: u64, now: u64) -> Option<Duration> {
+        let left = self.upcoming().unwrap_or(u64::MAX).saturating_sub(now);
+        (left > 0 && now.abs_diff(written) < REFRESH_MS).then(|| Duration::from_millis(left))
     }
 
     /// Judges `tick` by each group's status of the [last sent one](Self::sent), which is `None` if the lookup failed.

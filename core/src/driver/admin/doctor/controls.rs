@@ -15,7 +15,7 @@ use crate::driver::client::Error;
 use crate::driver::controls::Registration;
 use crate::key;
 
-/// Schedulers write their record every 5 s. The rest is for a deploy.
+/// Schedulers report every 5 s. The rest is for a deploy.
 const SILENT_MS: u64 = 30_000;
 
 /// A schedule's record on one broker.
@@ -48,7 +48,8 @@ pub(super) async fn check(
 }
 
 async fn schedules(broker: &Broker) -> Result<Vec<(String, Schedule)>, Error> {
-    let members = broker.members(&key::SCHEDULES.into(), None, usize::MAX).await?;
+    let mut members = broker.members(&key::SCHEDULES.into(), None, usize::MAX).await?;
+    members.retain(|(member, _)| !member.contains(' '));
     let now_ms = if members.is_empty() { 0 } else { broker.now_ms().await? };
     let read = async |(member, seen_ms): (String, u64)| {
         let silent_ms = now_ms.saturating_sub(seen_ms);

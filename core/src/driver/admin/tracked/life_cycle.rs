@@ -19,6 +19,8 @@ pub(super) struct Evidence {
     /// The time on the fastest clock.
     pub(super) now_ms: u64,
     pub(super) records: Vec<Record>,
+    /// The records as they are [stored](super::watch::stored), even if they have expired or do not count.
+    pub(super) stored: Vec<Record>,
     pub(super) messages: Vec<Unsettled>,
     pub(super) dedupe: Dedupe,
     /// Whether some run may be cancelled.
@@ -74,6 +76,7 @@ impl Evidence {
     /// Adds what another broker, or a later call, has found.
     pub(super) fn merge(&mut self, other: Self) {
         self.records.extend(other.records);
+        self.stored.extend(other.stored);
         self.messages.extend(other.messages);
         (self.now_ms, self.dedupe) = (self.now_ms.max(other.now_ms), self.dedupe.max(other.dedupe));
         self.has_mark |= other.has_mark;

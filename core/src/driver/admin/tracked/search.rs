@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::life_cycle::{Dedupe, Evidence, Place, Unsettled};
 use super::tracking::Tracking;
+use super::watch::stored;
 use crate::driver::admin::{Broker, Scope, parse, word};
 use crate::driver::client::Error;
 use crate::driver::controls::{cancelled_positions, find_cancelled};
@@ -101,6 +102,7 @@ impl Broker {
             let found;
             (cursor, found) = self.read(Lua::FindJob.call(&keys, args), page).await?;
             evidence.records.clear();
+            evidence.stored.clear();
             evidence.merge(found);
         }
         Ok(evidence)
@@ -115,10 +117,13 @@ fn page(reply: &Reply) -> Option<(Option<Cursor>, Evidence)> {
         return None;
     };
     let now_ms = parse::unsigned(now)?;
-    let endings = endings.items()?.filter_map(|ending| Record::parse_ending(&ending.slice()?, now_ms));
+    let endings: Vec<Bytes> = endings.items()?.filter_map(View::slice).collect();
+    let stored_endings = endings.iter().filter_map(|ending| stored(ending, ending));
+    let endings = endings.iter().filter_map(|ending| Record::parse_ending(ending, now_ms));
     let evidence = Evidence {
         now_ms,
         records: endings.chain(Record::parse(&record.slice()?, run.as_bytes()?, now_ms)).collect(),
+        stored: stored_endings.chain(stored(&record.slice()?, run.as_bytes()?)).collect(),
         messages: messages.items()?.map(unsettled).collect::<Option<_>>()?,
         dedupe: match handled.as_int()? {
             0 => Dedupe::None,

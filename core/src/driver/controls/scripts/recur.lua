@@ -17,7 +17,7 @@ local expired = redis.call('ZRANGEBYSCORE', KEYS[2], '-inf', text(now - ARGV[7])
 redis.call('ZREM', KEYS[2], '', unpack(expired)) -- a full server accepts this write, and then the others
 redis.call('HSET', KEYS[1], 'last', text(last), 'next', ARGV[3], 'sent', text(sent), 'schedule', ARGV[9])
 if has_claim then redis.call('HSET', KEYS[1], 'claim', ARGV[4], 'scheduler', ARGV[5], 'until', text(now + ARGV[6])) end
-redis.call('ZADD', KEYS[2], text(now), ARGV[1])
+redis.call('ZADD', KEYS[2], text(now), ARGV[1], text(now), ARGV[1] .. ' ' .. ARGV[9])
 redis.call('PEXPIRE', KEYS[1], ARGV[7])
 redis.call('PEXPIRE', KEYS[2], ARGV[7])
 return { last, now, has_claim and 1 or 0, sent }

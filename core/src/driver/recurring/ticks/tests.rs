@@ -13,7 +13,8 @@ fn every(period: u64) -> Schedule {
 /// The record of a scheduler that has sent the tick `last`.
 fn record(schedule: &Schedule, last: u64) -> ScheduleRecord {
     let (last, identity) = (last * 1_000, Some(schedule.identity()));
-    ScheduleRecord { last, next: schedule.next_ms(last).unwrap(), claim: last, sent: last, identity, ttl_ms: 1 }
+    let next = schedule.next_ms(last).unwrap();
+    ScheduleRecord { last, next, claim: last, sent: last, identity, ttl_ms: 1, ..ScheduleRecord::default() }
 }
 
 /// The ticks that a scheduler sends at once if it starts at `now`.
@@ -88,6 +89,24 @@ fn the_record_that_was_written_last_names_the_schedule() {
     let records = [ScheduleRecord { ttl_ms: 2, ..record(&every(10), 100) }, record(&every(20), 100)];
     assert_eq!(caught_up(&every(10), &records, 145), [140]);
     assert!(caught_up(&every(20), &records, 145).is_empty());
+}
+
+#[test]
+fn a_heartbeat_after_the_record_names_the_schedule() {
+    let written = ScheduleRecord { ttl_ms: 2, silent_ms: 9_000, ..record(&every(20), 100) };
+    let with = |is_own| {
+        [written.clone(), ScheduleRecord { silent_ms: 5_000, is_own_heartbeat: Some(is_own), ..written.clone() }]
+    };
+    assert_eq!(caught_up(&every(10), &with(true), 145), [140]);
+    assert!(caught_up(&every(20), &with(false), 145).is_empty());
+}
+
+#[test]
+fn a_scheduler_is_idle_until_its_tick_or_for_an_hour() {
+    let schedule = every(7_200);
+    let ticks = Ticks::new(&schedule, HOUR, 0);
+    assert_eq!([ticks.idle_for(1, 3_600_000), ticks.idle_for(0, 3_600_000)], [Some(HOUR), None]);
+    assert_eq!(ticks.idle_for(7_000_000, 7_200_000), None);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The job controls, on virtual time. Each sweep also fails on a planted bug.
 
+mod control_costs;
 mod cooperative;
 mod endings;
 mod life_cycle;

@@ -23,7 +23,6 @@ use alloc::format;
 
 pub(in crate::driver) use gates::Gates;
 pub(in crate::driver) use pair::DISCOVERY;
-pub(crate) use polls::{Answers, Query, QueryKind};
 pub(in crate::driver) use presence::Registration;
 pub(in crate::driver) use script::{numbers, word};
 pub(in crate::driver) use tracking::{cancelled_positions, find_cancelled};

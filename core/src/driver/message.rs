@@ -13,6 +13,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 pub(crate) use self::listener::{HeardBatch, ListenerQueue};
+pub(crate) use self::poll::{Answers, Query, QueryKind};
 use super::inbox::{Inbox, Ticket};
 use super::reports::{CloseReport, Health, Inspection, SendReport};
 use super::settings::Controlled;
@@ -32,6 +33,7 @@ use crate::time::{Mono, Now};
 use crate::topic::Trace;
 
 mod listener;
+mod poll;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
@@ -128,7 +130,7 @@ pub(crate) enum ControlRequest {
     /// Answered with [`Completion::Script`].
     Script(BrokerId, Command, Ticket),
     /// Answered with [`Completion::Polled`], within this period.
-    Poll(Duration, Vec<super::controls::Query>, Ticket),
+    Poll(Duration, Vec<Query>, Ticket),
 }
 
 /// What a handler reports about its job.
@@ -190,7 +192,7 @@ pub(crate) enum Completion {
     /// The record pair of a name, and a random number.
     Pair(Box<(Pair, u64)>),
     Script(Box<Result<crate::reply::Reply, Fault>>),
-    Polled(Box<super::controls::Answers>),
+    Polled(Box<Answers>),
     /// The client's health.
     Health(Health),
     /// The current stalls.

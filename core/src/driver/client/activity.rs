@@ -6,7 +6,7 @@ use core::pin::pin;
 use core::time::Duration;
 
 use super::{Client, Stopped};
-use crate::driver::message::{Completion, Mailbox};
+use crate::driver::message::{Answers, Completion, ControlRequest, Mailbox, Query, ToDriver};
 use crate::sync::{Arc, Mutex};
 
 /// What a client is doing. Only for `flota-sim`, in which tasks and the driver never run at the same time.
@@ -101,6 +101,20 @@ impl Client {
     pub(in crate::driver) async fn pausing<T>(&self, poll: impl Future<Output = T>, limit: Duration) -> T {
         let _pause = (self.record(|_| Wait::Pause), self.record(|now| Wait::Until(now.saturating_add(limit))));
         poll.await
+    }
+
+    /// Asks the brokers within `period`, together with this client's other polls. There must be a query.
+    pub(in crate::driver) async fn shared_poll(
+        &self,
+        period: Duration,
+        queries: Vec<Query>,
+    ) -> Result<Answers, Stopped> {
+        assert!(!queries.is_empty(), "a round ends with its last reply");
+        let request = |ticket| ToDriver::Control(ControlRequest::Poll(period, queries, ticket).into());
+        match self.inbox().push_with_ticket(request).await {
+            Ok(Completion::Polled(answers)) => Ok(*answers),
+            _ => Err(Stopped),
+        }
     }
 
     async fn sleep_between(&self, after: Duration, limit: Duration) -> Result<(), Stopped> {

@@ -11,11 +11,10 @@ use bytes::Bytes;
 
 use super::script::word;
 use crate::command::Command;
-use crate::driver::client::{Client, Stopped};
 use crate::driver::inbox::Ticket;
-use crate::driver::message::{Completion, ControlRequest, ToDriver};
+use crate::driver::message::{Completion, Query, QueryKind};
 use crate::id::BrokerId;
-use crate::key::{self, Key};
+use crate::key;
 use crate::reply::Reply;
 use crate::script::Lua;
 use crate::time::Mono;
@@ -24,46 +23,6 @@ use crate::time::Mono;
 const BATCH: usize = 512;
 /// `EXISTS` only counts its keys. If it finds some, it is repeated for this many parts of them.
 const PARTS: usize = 24;
-
-/// One question to one broker. Those that differ only in their subjects share a command.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Query {
-    pub(crate) broker: BrokerId,
-    pub(crate) kind: QueryKind,
-    pub(crate) subject: Bytes,
-}
-
-/// What is asked about a subject. The answer is `None` for "no", and otherwise empty unless it is a value.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum QueryKind {
-    /// Whether this key exists. It is cheap for keys that do not.
-    Exists,
-    /// The value of this field of a hash.
-    Field(Key),
-    /// Whether this cancel mark has been added to a topic's marks within the last ten minutes. An older one may count too.
-    NewMark(Key),
-    /// Records that this schedule runs, and asks whether the broker knew all those of the command.
-    Heartbeat,
-}
-
-/// The answers to a poll, in the order of its queries. `None` if one of their commands has failed.
-pub(crate) type Answers = Option<Vec<Option<Bytes>>>;
-
-impl Client {
-    /// Asks the brokers within `period`, together with this client's other polls. There must be a query.
-    pub(in crate::driver) async fn shared_poll(
-        &self,
-        period: Duration,
-        queries: Vec<Query>,
-    ) -> Result<Answers, Stopped> {
-        assert!(!queries.is_empty(), "a round ends with its last reply");
-        let request = |ticket| ToDriver::Control(ControlRequest::Poll(period, queries, ticket).into());
-        match self.inbox().push_with_ticket(request).await {
-            Ok(Completion::Polled(answers)) => Ok(*answers),
-            _ => Err(Stopped),
-        }
-    }
-}
 
 /// The polls that await their answers, by the time of their round.
 #[derive(Default)]

@@ -225,18 +225,23 @@ fn ending_waits(seed: u64) -> Apps {
     })
 }
 
-/// How long a wait goes on after lookups on all brokers have begun to show the end of its job.
+/// How long a wait goes on after lookups on all brokers have begun to show the end of its job. A wait needs one lookup, so the
+/// slowest since then does not count: after a failover, that of a name waits for up to a second for repeated sends.
 async fn lateness(client: Client, id: MessageId) -> Result<Duration, Error> {
-    let (group, mut ended) = (client.topic("t").group("g"), None);
+    let (group, mut ended, mut asked, mut slowest) = (client.topic("t").group("g"), None, None, Duration::ZERO);
     let look = async {
         loop {
+            asked = Some(Instant::now());
             let is_over = group.status(id).await.is_ok_and(|status| status.state.is_final() && !status.is_partial);
+            let took = asked.take().unwrap().elapsed();
+            slowest = if ended.is_some() { slowest.max(took) } else { Duration::ZERO };
             ended = is_over.then(|| ended.unwrap_or_else(Instant::now));
             sleep(SECOND / 5).await;
         }
     };
     tokio::select! { biased; status = group.wait(id, 40 * SECOND) => drop(status?), () = look => {} }
-    Ok(ended.map_or(Duration::ZERO, |at| at.elapsed()))
+    let slowest = asked.map_or(slowest, |at| at.elapsed().max(slowest));
+    Ok(ended.map_or(Duration::ZERO, |at| at.elapsed().saturating_sub(slowest)))
 }
 
 #[test]

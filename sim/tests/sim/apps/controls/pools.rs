@@ -140,7 +140,7 @@ fn charged_by_a_crash(max_deliveries: u32, wait: Duration) -> usize {
             }
         };
         let group = client.topic("t").group("g").max_deliveries(max_deliveries).pool(&Pool::weighted(1), 1)?;
-        Ok(group.run(|job| handle(job)).await?)
+        Ok(group.run(&handle).await?)
     };
     let apps = Apps::new(1).service("worker", 1, worker).test(async move |client, env| {
         fill(&client, "t", numbered(400)).await?;

@@ -117,6 +117,10 @@ impl Gates {
         self.gates.contains_key(&sub)
     }
 
+    pub(in crate::driver) fn has_any_gate(&self) -> bool {
+        !self.gates.is_empty()
+    }
+
     fn gate(&mut self, sub: SubId) -> Option<&mut Gate> {
         let gate = self.gates.get_mut(&sub)?;
         self.has_changed = true;

@@ -466,7 +466,8 @@ impl Front {
     pub(super) fn has_single_delivery(&mut self) -> bool {
         let [sub] = *self.touched else { return false };
         // Gates act only at the end of a round.
-        self.gates.is_none() && self.subscribers.get_mut(sub).is_some_and(|subscriber| subscriber.has_single_delivery())
+        !self.gates.as_ref().is_some_and(|gates| gates.has_any_gate())
+            && self.subscribers.get_mut(sub).is_some_and(|subscriber| subscriber.has_single_delivery())
     }
 
     /// Publishes the collected results and deliveries, with one lock for all results and one per queue. Returns the

@@ -17,16 +17,15 @@ use crate::driver::tls::{Session, TlsStream};
 use crate::id::ConnId;
 use crate::output::{Closed, ClosedReason};
 use crate::reply::Reply;
+use crate::time::Mono;
+#[cfg(all(test, not(loom)))]
+pub(crate) use window::WINDOW;
+use window::Window;
 
 #[cfg(all(test, not(loom)))]
 mod tests;
+mod window;
 
-/// The flow-control window: no further command is written while this many bytes of commands await replies. Filling the
-/// server's TCP receive window would slow both sides. The limit also bounds the commands whose outcome is unknown when
-/// a connection fails.
-pub(crate) const WINDOW: usize = 96 * 1024;
-/// Writing resumes once this many bytes of a full window have been answered.
-const RESUME: usize = WINDOW / 4;
 /// In a large fleet, new commands are held for batching while this many await replies.
 const BUSY: usize = 16;
 /// A partly written command of at least this size shows that the connection is alive. The socket buffer takes smaller
@@ -153,6 +152,17 @@ impl<N: Net> Conn<N> {
             Phase::Tls { stream, .. } => stream.prepare_clean_close(),
             Phase::Dialling(..) => {}
         }
+    }
+
+    /// Call after a [`write`](Self::write) that has written bytes, so that the window can follow the round trip.
+    pub(super) fn on_written(&mut self, now: Mono) {
+        let output = &mut self.traffic.output;
+        output.window.on_written(output.unanswered, now);
+    }
+
+    /// Call after each [`read`](Self::read).
+    pub(super) fn on_read(&mut self, now: Mono) {
+        self.traffic.output.window.on_read(now);
     }
 
     /// See [`Traffic::has_progressed`].
@@ -324,7 +334,10 @@ struct Output {
     /// How many of those commands are fully written, and how many bytes of the next one.
     written: usize,
     partly: usize,
-    /// The window filled up, and fewer than [`RESUME`] bytes of it are free.
+    /// No further command is written while this many bytes of commands await replies. Filling the server's TCP receive
+    /// window would slow both sides. The limit also bounds the commands whose outcome is unknown when a connection fails.
+    window: Window,
+    /// The window filled up, and less than a quarter of it is free.
     full: bool,
     /// Whether commands are held for batching while the server is busy.
     batches: bool,
@@ -388,7 +401,7 @@ impl Output {
             self.sizes.push_back(size);
             self.ends_with_blocking = command.block_ms().is_some();
             self.unanswered += size;
-            self.full = self.unanswered >= WINDOW;
+            self.full = self.unanswered >= self.window.size();
         }
     }
 
@@ -417,7 +430,7 @@ impl Output {
             if self.bytes.capacity() > MAX_IDLE_BUFFER {
                 self.bytes = Vec::new();
             }
-        } else if self.at >= WINDOW && self.at * 2 >= self.bytes.len() {
+        } else if self.at >= window::WINDOW && self.at * 2 >= self.bytes.len() {
             // Amortized: this moves no more bytes than were written since the last compaction.
             self.bytes.drain(..self.at);
             self.at = 0;
@@ -431,7 +444,8 @@ impl Output {
         {
             self.written -= 1;
             self.unanswered -= size;
-            self.full &= self.unanswered + RESUME > WINDOW;
+            self.window.on_answered(size);
+            self.full &= self.unanswered + self.window.size() / 4 > self.window.size();
             return true;
         }
         false

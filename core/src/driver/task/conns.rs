@@ -110,11 +110,15 @@ impl<N: Net> Conns<N> {
             connection.set_batching(many);
             let conn = connection.conn;
             let mut cx = Context::from_waker(&slot.waker);
-            wrote |= connection.write(&mut cx, |commands| {
+            let has_written = connection.write(&mut cx, |commands| {
                 if !engine.is_mutant(Mutant::DriverSentUnreported) {
                     engine.handle_sent(now, conn, commands);
                 }
             });
+            if has_written {
+                connection.on_written(now.mono);
+                wrote = true;
+            }
             if connection.is_broken() {
                 mark_for_read(&mut self.to_read, connection, index);
             }
@@ -163,6 +167,7 @@ impl<N: Net> Conns<N> {
             got_reply = true;
             engine.handle_reply(now, conn, reply);
         });
+        connection.on_read(now.mono);
         if connection.has_progressed() {
             engine.handle_partial(now, conn);
         }

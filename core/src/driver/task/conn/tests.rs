@@ -14,6 +14,7 @@ use crate::driver::testing::fake::{FakeNet, FakeStream, Wakes};
 use crate::id::{ConnId, Id};
 use crate::output::ClosedReason;
 use crate::reply::Reply;
+use crate::time::Mono;
 
 fn open() -> (Conn<FakeNet>, FakeStream) {
     let mut world = FakeNet::new();
@@ -120,6 +121,22 @@ fn the_window_closes_at_its_size_and_opens_when_a_quarter_is_answered() {
     assert_eq!(replies(&mut connection).0.len(), 1);
     assert!(connection.has_output());
     assert_eq!(write(&mut connection), [quarter as u64]);
+}
+
+#[test]
+fn a_distant_server_gets_more_commands_per_round_trip() {
+    let (mut connection, wire) = open();
+    let mut round_trip = |commands: usize| {
+        (0..commands).for_each(|_| connection.send(command(1_000)));
+        let written = write(&mut connection).iter().sum::<u64>() as usize;
+        connection.on_written(Mono(0));
+        wire.reply("+OK\r\n".repeat(written));
+        assert_eq!(replies(&mut connection).0.len(), written);
+        connection.on_read(Mono(1_000));
+        written
+    };
+    let fit = WINDOW.div_ceil(encoded(command(1_000)));
+    assert_eq!([1, 1_000, 0].map(&mut round_trip), [1, fit, 4 * fit]);
 }
 
 #[test]

@@ -85,7 +85,7 @@ async fn the_window_grows_with_the_fleet_and_leaves_half_of_the_backlog() {
     require_redis!();
     let few_ops = Limits { backlog_ops: 100, ..Limits::default() };
     let few_bytes = Limits { backlog_bytes: 195_000, ..Limits::default() };
-    for (limits, body_bytes, window) in [(Limits::default(), 1, 4 * 256), (few_ops, 1, 50), (few_bytes, 10_000, 10)] {
+    for (limits, body_bytes, window) in [(Limits::default(), 1, 4 * 1024), (few_ops, 1, 50), (few_bytes, 10_000, 10)] {
         let fleet = Fleet::start(limits).await;
         let message = Message::new(vec![b'x'; body_bytes]).key(fleet.held_key.clone());
         let (taken, sending) = fleet.send(vec![message; 2 * window]);

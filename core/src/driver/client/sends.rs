@@ -15,8 +15,10 @@ use crate::driver::message::{Completion, ToDriver};
 use crate::driver::telemetry::BatchSpan;
 use crate::op::{Op, Stored};
 
-/// The unconfirmed messages that keep one broker busy between replies.
-const PER_BROKER: usize = 256;
+/// The unconfirmed messages that keep one nearby broker busy between replies.
+const STREAM_PER_BROKER: usize = 256;
+/// Enough for a broker that is a few milliseconds away. A stream takes fewer, because its caller may stop at a failure.
+const BULK_PER_BROKER: usize = 1024;
 
 /// The results of a stream of messages, in the order in which they complete. Created by
 /// [`Topic::send_stream`](super::topic::Topic::send_stream) and its equivalents for channels and list queues.
@@ -48,7 +50,7 @@ impl<'a, T> Sends<'a, T> {
             }
             next
         };
-        Self { input: Some(Box::new(input)), window: Window::new(client) }
+        Self { input: Some(Box::new(input)), window: Window::new(client, STREAM_PER_BROKER) }
     }
 
     /// Waits for the next result. Returns `None` once the input has ended and every message has its result. Cancel safe.
@@ -106,7 +108,8 @@ impl Client {
     }
 
     async fn store_in_order(&self, ops: impl Iterator<Item = Result<Op, Error>>) -> Vec<Result<Stored, Error>> {
-        let (mut ops, mut window, mut results) = (ops.enumerate().fuse(), Window::new(self), Vec::new());
+        let (mut ops, mut window, mut results) =
+            (ops.enumerate().fuse(), Window::new(self, BULK_PER_BROKER), Vec::new());
         let mut delays_close = None;
         let mut poll_next = |cx: &mut Context<'_>| {
             let next = window.poll_next(cx, |_| Poll::Ready(ops.next()));
@@ -137,6 +140,7 @@ struct Window<T> {
     /// The total size of the messages in `pipeline` and `next`.
     bytes: usize,
     max_bytes: usize,
+    per_broker: usize,
     /// The limit on the number of messages, for the fleet as it was when the window last filled up.
     max_messages: usize,
     /// Set when a limit is reached, and cleared when a quarter of the window is free. Refilling in bursts lets many
@@ -145,7 +149,7 @@ struct Window<T> {
 }
 
 impl<T> Window<T> {
-    fn new(client: &Client) -> Self {
+    fn new(client: &Client, per_broker: usize) -> Self {
         Self {
             client: client.clone(),
             pipeline: Pipeline::new(client.inbox()),
@@ -153,7 +157,8 @@ impl<T> Window<T> {
             bytes: 0,
             // The other half of the backlog is left to other senders.
             max_bytes: (client.inbox().limits().bytes / 2).max(1),
-            max_messages: max_messages(client),
+            per_broker,
+            max_messages: max_messages(client, per_broker),
             is_full: false,
         }
     }
@@ -207,7 +212,7 @@ impl<T> Window<T> {
             self.is_full =
                 !has_quarter_free(messages, self.max_messages) || !has_quarter_free(self.bytes, self.max_bytes);
         } else if messages >= self.max_messages || self.bytes >= self.max_bytes {
-            self.max_messages = max_messages(&self.client);
+            self.max_messages = max_messages(&self.client, self.per_broker);
             self.is_full = messages >= self.max_messages || self.bytes >= self.max_bytes;
         }
         !self.is_full
@@ -223,8 +228,8 @@ impl<T> Window<T> {
     }
 }
 
-/// [`PER_BROKER`] for each ready broker, and at most half of the client's backlog.
-fn max_messages(client: &Client) -> usize {
+/// `per_broker` for each ready broker, and at most half of the client's backlog.
+fn max_messages(client: &Client, per_broker: usize) -> usize {
     let ready = client.fleet().iter().filter(|broker| broker.ready).count();
-    (PER_BROKER * ready.max(1)).min(client.inbox().limits().ops / 2).max(1)
+    (per_broker * ready.max(1)).min(client.inbox().limits().ops / 2).max(1)
 }

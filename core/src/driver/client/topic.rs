@@ -255,7 +255,7 @@ impl Topic {
 
     /// Sends the messages in order, and returns their results in the same order.
     ///
-    /// The sends are pipelined, so one task can send as fast as many. Up to 256 messages per ready broker are
+    /// The sends are pipelined, so one task can send as fast as many. Up to 1,024 messages per ready broker are
     /// unconfirmed at a time, within half of the client's backlog (`limits.backlog_ops`, `limits.backlog_bytes`). Later
     /// messages do not wait for one that a slow broker has yet to confirm. If you drop the future, the unconfirmed
     /// sends continue and the remaining messages are not sent.
@@ -281,7 +281,7 @@ impl Topic {
     ///
     /// This is [`send_all`](Self::send_all) for input that is endless or arrives over time: memory use does not grow
     /// with the input. Results come in any order, so pair each message with a tag that identifies it, such as a row
-    /// id, or with `()`.
+    /// id, or with `()`. Up to 256 messages per ready broker are unconfirmed at a time.
     ///
     /// ```
     /// # use flota_core::driver::Client;

@@ -71,6 +71,8 @@
 
 mod net;
 
+use std::pin::Pin;
+
 use flota_core::driver::Alarm;
 
 #[doc(inline)]
@@ -79,6 +81,8 @@ pub use flota_core::driver::app::listed::*;
 pub use flota_core::driver::app::unlisted::*;
 
 pub use net::Tokio;
+
+type BoxedDriver = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Connects with a bare [`Config`]. Prefer [`connect_with`], which also accepts [`Options`].
 ///
@@ -122,10 +126,18 @@ pub async fn connect_with(options: impl Into<Options>) -> Result<Client, Connect
     start(options.into())
 }
 
-// Neither generic nor async, so that the driver is compiled once, in this crate, and not in each application.
-fn start(options: Options) -> Result<Client, ConnectError> {
+/// Like [`connect_with`], but returns the driver for the caller to poll within a tokio runtime. Only for the packages of
+/// other languages.
+#[doc(hidden)]
+pub fn connect_unspawned(options: Options) -> Result<(Client, BoxedDriver), ConnectError> {
     let alarm = Alarm::new(net::Timer::default());
     let (driver, client) = flota_core::driver::connect_with(options, Tokio::new(), alarm, net::Udp::from_std)?;
+    Ok((client, Box::pin(driver)))
+}
+
+// Neither generic nor async, so that the driver is compiled once, in this crate, and not in each application.
+fn start(options: Options) -> Result<Client, ConnectError> {
+    let (client, driver) = connect_unspawned(options)?;
     // The handle is not needed: the client notices when the driver ends, even by a panic. The driver limits its own
     // work per poll. tokio's cooperative budget would make readable sockets look empty, and the driver could then evict
     // a broker whose announcement has already arrived.

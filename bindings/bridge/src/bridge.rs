@@ -1,16 +1,20 @@
 //! The client's thread, and the way of a request to it.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::io::Write;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use serde::Serialize;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
 
 use crate::diagnostics::watch_handlers;
 use crate::events::Kind;
@@ -18,6 +22,7 @@ use crate::handlers::Outcome;
 use crate::options::connection::Connection;
 use crate::sends::Outgoing;
 use crate::shared::Shared;
+use crate::tasks::{Loan, Task};
 use crate::{Dialect, Failure, Token, blocking, closing, lock};
 
 /// This many staged commands go to the thread without a flush, so that the brokers work while the host stages more.
@@ -44,6 +49,8 @@ struct Thread {
 struct Outbox {
     staged: Vec<Command>,
     commands: UnboundedSender<Vec<Command>>,
+    /// Runs the commands.
+    requests: Arc<Task>,
 }
 
 pub(crate) enum Command {
@@ -65,13 +72,19 @@ impl Bridge {
     ) -> Result<Self, Failure> {
         let (shared, runtime) = Shared::new(dialect, &Connection::read(dialect, options, env)?)?;
         let (commands, received) = unbounded_channel();
-        let main = runtime.spawn(serve(Arc::clone(&shared), received, wake));
+        let (exiting, is_exiting) = oneshot::channel();
+        let requests = Task::spawn(runtime.handle(), Box::pin(run_commands(Arc::clone(&shared), received, exiting)));
+        let announced = Arc::clone(&shared);
+        let staged = vec![Command::Spawn(Box::pin(async move { announced.events.announce(wake).await }))];
+        let mut outbox = Outbox { staged, commands, requests };
+        outbox.flush();
+        let main = runtime.spawn(serve(Arc::clone(&shared), is_exiting));
         let handle = std::thread::Builder::new().name("flota".into()).spawn(move || {
             let _ = runtime.block_on(main);
             // A lookup of a host name may still block.
             runtime.shutdown_background();
         });
-        let (outbox, handle) = (Outbox { staged: Vec::new(), commands }, handle.map_err(Failure::system)?);
+        let handle = handle.map_err(Failure::system)?;
         let thread = Arc::new(Thread { outbox: Some(outbox).into(), handle: Some(handle).into() });
         Ok(Self { shared, thread, announcer: None })
     }
@@ -93,8 +106,18 @@ impl Bridge {
     }
 
     /// Passes the staged requests and outcomes to the thread. Call it at the end of each turn of the event loop.
+    ///
+    /// Unless that thread is busy with them, the caller's thread starts them, which is faster than waking it. So the next job
+    /// can be ready, or a send written, when this returns. It never waits for the network.
     pub fn flush(&self) {
-        lock(&self.thread.outbox).iter_mut().for_each(Outbox::flush);
+        let mut outbox = lock(&self.thread.outbox);
+        let Some(outbox) = outbox.as_mut().filter(|outbox| !outbox.staged.is_empty()) else { return };
+        self.shared.then_write(|| {
+            let requests = Arc::clone(&outbox.requests);
+            let mut loan = requests.borrow();
+            outbox.flush();
+            loan.iter_mut().for_each(Loan::run);
+        });
     }
 
     /// Returns the oldest batch of [events](crate::events), if there is one.
@@ -202,23 +225,42 @@ impl Outbox {
     }
 }
 
-async fn serve(shared: Arc<Shared>, mut commands: UnboundedReceiver<Vec<Command>>, wake: impl Fn() + Send + 'static) {
-    let (announcer, logger) = (Arc::clone(&shared), Arc::clone(&shared));
-    tokio::spawn(async move { announcer.events.announce(wake).await });
+async fn serve(shared: Arc<Shared>, is_exiting: oneshot::Receiver<()>) {
+    let logger = Arc::clone(&shared);
     tokio::spawn(async move { logger.log.forward(&logger.events, logger.dialect).await });
     tokio::spawn(watch_handlers(Arc::clone(&shared)));
     tokio::spawn(blocking::watch(Arc::clone(&shared)));
-    while let Some(commands) = commands.recv().await {
-        for command in commands {
-            match command {
-                // A runtime with one thread starts its tasks in order, so sends keep theirs.
-                Command::Spawn(task) => drop(tokio::spawn(task)),
-                Command::Send(token, outgoing) => drop(tokio::spawn(answer(outgoing.shared(), token, outgoing.send()))),
-                Command::Settle(handler, outcome) => shared.handlers.settle(handler, outcome),
-            }
-        }
-    }
+    let _ = is_exiting.await;
     closing::exit(&shared).await;
+}
+
+/// Drops `exiting` after the last command, and goes on with the unfinished ones until the thread ends.
+async fn run_commands(
+    shared: Arc<Shared>,
+    mut commands: UnboundedReceiver<Vec<Command>>,
+    exiting: oneshot::Sender<()>,
+) {
+    // This starts its futures in order, so sends keep theirs.
+    let (mut running, mut exiting) = (FuturesUnordered::new(), Some(exiting));
+    poll_fn(|cx| {
+        let mut received = commands.poll_recv(cx);
+        while let Poll::Ready(Some(batch)) = received {
+            for command in batch {
+                match command {
+                    Command::Spawn(task) => running.push(task.left_future()),
+                    Command::Send(token, it) => running.push(answer(it.shared(), token, it.send()).right_future()),
+                    Command::Settle(handler, outcome) => shared.handlers.settle(handler, outcome),
+                }
+            }
+            received = commands.poll_recv(cx);
+        }
+        while let Poll::Ready(Some(())) = running.poll_next_unpin(cx) {}
+        if received.is_ready() {
+            exiting.take();
+        }
+        Poll::Pending
+    })
+    .await
 }
 
 /// Not an `async fn`, whose future would hold `work` twice.

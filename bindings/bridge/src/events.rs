@@ -85,6 +85,10 @@ impl Events {
         Some(bodies)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        lock(&self.queue).batches.is_empty()
+    }
+
     /// The number of batches that the host has taken.
     pub(crate) fn taken(&self) -> u64 {
         lock(&self.queue).taken

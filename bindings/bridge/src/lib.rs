@@ -2,6 +2,7 @@
 //!
 //! The thread never enters the host's interpreter, so a blocked host keeps its leases and its messages. The host calls a
 //! [`Bridge`], which checks the arguments at once and stages the work. [`Bridge::flush`] passes all staged work to the thread.
+//! When the host would only wait for the thread, `flush` does the first part of that work itself.
 //! Results, jobs and diagnostics return in batches of [events], with one wake-up for each batch.
 //!
 //! Options are JSON objects, spelt in the host's [`Dialect`]. Bodies are bytes, which the host encodes and decodes.
@@ -21,6 +22,7 @@ mod options;
 mod runners;
 mod sends;
 mod shared;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod tracking;

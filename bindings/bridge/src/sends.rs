@@ -1,5 +1,7 @@
 //! Sending to topics and channels, within a limit on the memory of unfinished sends.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -82,7 +84,9 @@ impl Bridge {
         let message = self.message(to, body, options)?;
         let _room = self.reserve(std::iter::once(message.len()))?;
         self.check_open()?;
-        to.0.send(message).await.map(|stored| stored.id).map_err(|error| self.shared.failure(&error))
+        let mut send = pin!(to.0.send(message));
+        let result = poll_fn(|cx| self.shared.then_write(|| send.as_mut().poll(cx))).await;
+        result.map(|stored| stored.id).map_err(|error| self.shared.failure(&error))
     }
 
     /// Sends bodies with their options in order, or none if an option is invalid. Resolves to an id or a failure for each.
@@ -108,7 +112,7 @@ impl Bridge {
 
     /// One request counts as at most half of the limit, so that a large batch fits and leaves room for other senders.
     fn reserve(&self, sizes: impl Iterator<Item = usize>) -> Result<Room, Failure> {
-        let Backlog { bytes: used, max_bytes, .. } = &self.shared.backlog;
+        let Backlog { bytes: used, requests, max_bytes, .. } = &self.shared.backlog;
         if used.load(Ordering::Relaxed) >= *max_bytes {
             let option = self.shared.dialect.spell("pending_bytes");
             let message =
@@ -117,6 +121,7 @@ impl Bridge {
         }
         let bytes = sizes.map(|size| size as u64 + OVERHEAD_BYTES).sum::<u64>().min(max_bytes.div_ceil(2));
         used.fetch_add(bytes, Ordering::Relaxed);
+        requests.fetch_add(1, Ordering::Relaxed);
         Ok(Room { shared: Arc::clone(&self.shared), bytes, unfinished: 0 })
     }
 
@@ -177,6 +182,7 @@ impl Serialize for Sent {
 /// A host can ignore its promises.
 pub(crate) struct Backlog {
     bytes: AtomicU64,
+    requests: AtomicU64,
     max_bytes: u64,
     /// Up to this size, the client has room for every send.
     accepted_bytes: u64,
@@ -186,9 +192,15 @@ impl Backlog {
     pub(crate) fn new(limits: &Limits, max_bytes: Option<u64>) -> Self {
         Self {
             bytes: AtomicU64::new(0),
+            requests: AtomicU64::new(0),
             max_bytes: max_bytes.unwrap_or(PENDING_BYTES),
             accepted_bytes: limits.backlog_bytes.min(u64::from(limits.backlog_ops) * OVERHEAD_BYTES) / 2,
         }
+    }
+
+    /// The number of unfinished single and bulk sends.
+    pub(crate) fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Relaxed)
     }
 
     /// Waits until no send waits for room in the client.
@@ -202,6 +214,7 @@ impl Backlog {
 
     fn free(&self, bytes: u64) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.requests.fetch_sub(1, Ordering::Relaxed);
     }
 
     async fn shrunk_to(&self, bytes: u64) {

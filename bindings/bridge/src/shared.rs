@@ -15,6 +15,7 @@ use crate::handlers::Handlers;
 use crate::options::connection::Connection;
 use crate::runners::Runners;
 use crate::sends::Backlog;
+use crate::tasks::{Loan, Task};
 use crate::{Dialect, Failure, Token};
 
 /// A client, with the queue to which a request reports.
@@ -35,6 +36,7 @@ pub(crate) struct Parts {
     /// The handlers that a stop has kept from finishing.
     pub(crate) interrupted: AtomicU64,
     tokens: AtomicU64,
+    driver: Arc<Task>,
 }
 
 impl Deref for Shared {
@@ -52,7 +54,8 @@ impl Shared {
         let options = options.map_err(|error| connection.explain(&error))?;
         let backlog = Backlog::new(&options.config().limits, connection.pending_bytes());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::system)?;
-        let client = runtime.block_on(flota_tokio::connect_with(options)).map_err(|error| match error {
+        let connected = runtime.block_on(async { flota_tokio::connect_unspawned(options) });
+        let (client, driver) = connected.map_err(|error| match error {
             ConnectError::Config(error) => connection.explain(&error),
             other => Failure::system(dialect.translate(&other.to_string())),
         })?;
@@ -66,6 +69,7 @@ impl Shared {
             abortable: Mutex::default(),
             interrupted: AtomicU64::new(0),
             tokens: AtomicU64::new(1),
+            driver: Task::spawn(runtime.handle(), driver),
         });
         let shared = Arc::new(Self { events: Events::default(), parts });
         warnings.iter().for_each(|warning| shared.events.push(Kind::Log, Token(0), warning, b""));
@@ -78,6 +82,16 @@ impl Shared {
 
     pub(crate) fn token(&self) -> Token {
         Token(self.tokens.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Calls `submit` on a thread of the host, and then runs the driver there if the host would only wait for it.
+    ///
+    /// A host with events or other sends has more to do. The client's thread writes meanwhile, and combines commands.
+    pub(crate) fn then_write<T>(&self, submit: impl FnOnce() -> T) -> T {
+        let mut driver = if self.backlog.requests() <= 1 { self.driver.borrow() } else { None };
+        let submitted = submit();
+        driver.iter_mut().filter(|_| self.events.is_empty()).for_each(Loan::run);
+        submitted
     }
 
     /// Converts an error of the client. One for a lack of brokers also says what is wrong with the first of them.

@@ -2,42 +2,103 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::events::Kind;
 use crate::runners::Role;
-use crate::{Bridge, Dialect, Failure, TestBrokers, Token};
+use crate::{Bridge, Bytes, Dialect, Failure, Outcome, TestBrokers, Token};
 
 struct Host {
     bridge: Bridge,
     woken: Receiver<()>,
-    _brokers: TestBrokers,
+    brokers: Arc<TestBrokers>,
 }
+
+/// The kind, the token, the length of the body and the value.
+type Event = (u8, u64, usize, Value);
 
 impl Host {
     fn new() -> Self {
-        let (brokers, (wake, woken)) = (TestBrokers::start(1).expect("a broker"), channel());
+        Self::on(Arc::new(TestBrokers::start(1).expect("a broker")))
+    }
+
+    fn on(brokers: Arc<TestBrokers>) -> Self {
+        let (wake, woken) = channel();
         let options = json!({ "brokers": brokers.brokers()[0].address().to_string() }).to_string();
         let bridge = Bridge::connect(Dialect::JavaScript, &options, HashMap::new(), move || _ = wake.send(()));
-        Self { bridge: bridge.expect("a client"), woken, _brokers: brokers }
+        Self { bridge: bridge.expect("a client"), woken, brokers }
     }
 
     fn result(&self, request: Result<Token, Failure>) -> Result<Value, Value> {
         let token = request.expect("a valid request");
+        let (kind, _, _, value) = self.wait_for(|event| event.1 == token.0);
+        if kind == Kind::Resolved as u8 { Ok(value) } else { Err(value) }
+    }
+
+    fn next_job(&self) -> Token {
+        Token(self.wait_for(|event| event.0 == Kind::Handle as u8).1)
+    }
+
+    fn wait_for(&self, is_wanted: impl Fn(&Event) -> bool) -> Event {
         self.bridge.flush();
         loop {
             self.woken.recv_timeout(Duration::from_secs(60)).expect("an event");
-            let Some(batch) = self.bridge.take() else { continue };
-            let events: Vec<(u8, u64, usize, Value)> =
-                serde_json::from_slice(&batch[..batch.len() - 4]).expect("events without bodies");
-            if let Some((kind, _, _, value)) = events.into_iter().find(|event| event.1 == token.0) {
-                return if kind == Kind::Resolved as u8 { Ok(value) } else { Err(value) };
+            if let Some(event) = self.take().into_iter().find(&is_wanted) {
+                return event;
             }
         }
     }
+
+    fn take(&self) -> Vec<Event> {
+        let Some(batch) = self.bridge.take() else { return Vec::new() };
+        serde_json::from_slice(&batch[..batch.len() - 4]).expect("events without bodies")
+    }
+
+    /// Blocks the client's thread until the returned value is dropped.
+    fn block_thread(&self) -> Sender<()> {
+        let ((blocked, is_blocked), (resume, resumed)) = (channel(), channel());
+        let block = async move { (blocked.send(()), resumed.recv()) };
+        self.bridge.request(async |_| Ok(tokio::spawn(block).is_finished())).expect("a request");
+        self.bridge.flush();
+        is_blocked.recv_timeout(Duration::from_secs(60)).expect("a blocked thread");
+        while !self.take().is_empty() {}
+        resume
+    }
+}
+
+#[test]
+fn the_host_writes_a_lone_send_itself() {
+    let producer = Host::new();
+    let consumer = Host::on(Arc::clone(&producer.brokers));
+    let [to, from] = [&producer, &consumer].map(|host| host.bridge.topic("t", "").expect("a topic"));
+    consumer.bridge.consume(&consumer.bridge.group(&from, "g", "", None).expect("a group")).expect("a runner");
+    assert!(producer.result(producer.bridge.send(&to, Bytes::new(), "")).is_ok());
+    consumer.next_job();
+
+    let _blocked = producer.block_thread();
+    producer.bridge.send(&to, Bytes::new(), "").expect("a valid send");
+    producer.bridge.flush();
+    consumer.next_job();
+}
+
+#[test]
+fn the_host_takes_a_prefetched_job_itself() {
+    let host = Host::new();
+    let bridge = &host.bridge;
+    let topic = bridge.topic("t", "").expect("a topic");
+    assert!(host.result(bridge.send_all(&topic, std::iter::repeat_n((Bytes::new(), ""), 4))).is_ok());
+    let group = bridge.group(&topic, "g", r#"{"concurrency": 1, "inFlight": 4}"#, None).expect("a group");
+    bridge.consume(&group).expect("a runner");
+    let first = host.next_job();
+    assert!(bridge.begin(first));
+
+    let _blocked = host.block_thread();
+    bridge.settle(first, Outcome::Done(Bytes::new()));
+    assert!(bridge.begin(host.next_job()));
 }
 
 #[test]

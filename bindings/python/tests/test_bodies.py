@@ -3,12 +3,14 @@
 import enum
 import pickle
 import queue
+from collections import OrderedDict
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from decimal import Decimal
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+import msgspec
 import pydantic
 import pytest
 from processes import PATIENCE
@@ -80,6 +82,13 @@ def test_a_value_arrives_as_it_was_sent(fleet, type, format, values):
     assert receive(topic, len(values)) == values
 
 
+def test_only_values_with_other_types_than_those_of_json_are_decoded_before_a_send(fleet, monkeypatch):
+    decode, decoded = msgspec.json.decode, []
+    monkeypatch.setattr(msgspec.json, "decode", lambda body: decoded.append(body) or decode(body))
+    fleet.topic("t").send_all([{"a": [None, True, 1, 0.5, "x"]}, OrderedDict(b=1)])
+    assert [body for body in decoded if body.startswith(b"{")] == [b'{"b":1}']
+
+
 def test_plain_json_and_similar_containers_fit_a_type(fleet):
     autumn = datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Madrid"))
     for type, value in [(Order, {"id": 1}), (list[Decimal], ("1", 2)), (dict, {1: (2,)}), (datetime, autumn)]:
@@ -138,6 +147,7 @@ def test_a_body_that_would_not_arrive_whole_is_refused(fleet):
     cycle = []
     cycle.append(cycle)
     untyped = [(None, value) for value in (b"x", {1}, [NOON], float("nan"), object(), cycle, Order)]
+    untyped += [(None, {"a": [1, {"b": value}]}) for value in (b"x", NOON, float("inf"), Decimal(1), cycle)]
     typed = [
         (Order, Order("seven")),
         (int, "7"),

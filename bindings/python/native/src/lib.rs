@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod blocking;
+mod plain;
 mod process;
 mod queue;
 mod testing;
@@ -33,11 +34,11 @@ mod _native {
 
     #[pymodule_export]
     use super::Refused;
-    use super::guard;
     #[pymodule_export]
     use super::queue::{Handle, Listener, Queue};
     #[pymodule_export]
     use super::testing::Brokers;
+    use super::{guard, plain};
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -50,6 +51,11 @@ mod _native {
     #[pyfunction]
     fn unique_id(name: &str) -> String {
         MessageId::of(name.as_bytes()).to_string()
+    }
+
+    #[pyfunction]
+    fn is_plain(value: &Bound<'_, PyAny>) -> bool {
+        plain::is_plain(value, plain::MAX_DEPTH)
     }
 
     #[pyfunction]

@@ -10,6 +10,7 @@ import msgspec
 
 from ._arguments import describe, expect_text
 from ._errors import InvalidInput, invalid
+from ._native import is_plain
 from ._schema import Schema, dump_any, dump_plain, explain_mismatch, find_change, has_secret
 from ._verdicts import Reject
 
@@ -37,7 +38,8 @@ class Codec:
         if self._schema is None:
             # msgspec is much faster, but also accepts values that it cannot restore, such as dates and NaN.
             try:
-                if msgspec.json.decode(body := msgspec.json.encode(data)) == data:
+                body = msgspec.json.encode(data)
+                if is_plain(data) or msgspec.json.decode(body) == data:
                     return body
             except Exception:
                 pass

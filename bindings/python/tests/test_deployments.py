@@ -258,6 +258,26 @@ def test_a_handler_uses_and_terminates_a_pool(start, method):
     assert "Traceback" not in program.finish()
 
 
+def test_a_forked_child_cannot_end_the_job_of_its_parent(start):
+    source = """
+        @group.handler
+        def handle(job):
+            if (pid := os.fork()) == 0:
+                try:
+                    job._call._succeed(None)
+                except flota._native.Refused:
+                    os._exit(0)
+                os._exit(1)
+            say(f"child status {os.waitpid(pid, 0)[1]}")
+            worker.stop()
+
+        send()
+        worker = flota.Worker(handle)
+        worker.run()
+    """
+    assert "child status 0" in start(PRELUDE, source).finish()
+
+
 def test_a_handler_terminates_a_process_that_it_has_just_forked(start):
     source = """
         @group.handler

@@ -38,7 +38,7 @@ mod _native {
     use super::queue::{Handle, Listener, Queue};
     #[pymodule_export]
     use super::testing::Brokers;
-    use super::{guard, plain};
+    use super::{guard, plain, process};
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -51,6 +51,11 @@ mod _native {
     #[pyfunction]
     fn unique_id(name: &str) -> String {
         MessageId::of(name.as_bytes()).to_string()
+    }
+
+    #[pyfunction]
+    fn on_fork() {
+        process::refresh_id();
     }
 
     #[pyfunction]

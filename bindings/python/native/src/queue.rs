@@ -160,7 +160,7 @@ impl Queue {
     }
 
     fn begin(&self, handler: u64) -> PyResult<bool> {
-        self.get(|bridge| bridge.begin(Token(handler)))
+        guard(|| Ok(self.bridge.get_in_handler()?.begin(Token(handler))))
     }
 
     fn progress(&self, handler: u64, percent: f64) -> PyResult<()> {
@@ -168,7 +168,8 @@ impl Queue {
     }
 
     fn done(&self, handler: u64, body: &[u8]) -> PyResult<()> {
-        self.get(|bridge| bridge.settle(Token(handler), Outcome::Done(Bytes::copy_from_slice(body))))
+        let outcome = Outcome::Done(Bytes::copy_from_slice(body));
+        guard(|| self.bridge.get_in_handler().map(|bridge| bridge.settle(Token(handler), outcome)))
     }
 
     fn retry(&self, handler: u64, reason: String, after: Option<f64>) -> PyResult<()> {

@@ -7,6 +7,7 @@ import contextlib
 import functools
 import inspect
 import logging
+import os
 import types
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -19,7 +20,7 @@ from ._errors import Aborted, checked, invalid
 from ._events import Dispatcher, Event
 from ._log import log
 from ._loops import is_task_exiting
-from ._native import Queue
+from ._native import Queue, on_fork
 from ._signals import SecondSignal
 from ._verdicts import Reject, explain, is_deliberate, verdict_of
 
@@ -27,6 +28,9 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 UNFINISHED = (Awaitable, types.GeneratorType, types.AsyncGeneratorType)
 STOPS = (Aborted, asyncio.CancelledError)
+
+# A child that returns from a handler must neither settle its job nor begin another.
+os.register_at_fork(after_in_child=on_fork)
 
 
 @dataclass(frozen=True, eq=False)

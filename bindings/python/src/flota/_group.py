@@ -114,13 +114,13 @@ class Group(Generic[T]):
         return lambda client, queue: queue.status(self._handle.get(client), text, wait_options)
 
     def _decode(self, call: Call, details: Any, body: bytes) -> Job[T]:
-        job: Job[T] = Job(self._codec.decode(body))
+        # The constructor would first set each field to its default.
+        job: Job[T] = Job.__new__(Job)
+        job.data = self._codec.decode(body)
         job.id, job.key, headers, job.attempt, job.partition, fence, job._is_last_attempt = details
         job.topic, job.group, job._call = self._topic, self.name, call
-        if headers:
-            job.headers = to_headers(headers)
-        if fence:
-            job.fence = Fence(fence[0], int(fence[1]))
+        job.headers = to_headers(headers) if headers else {}
+        job.fence = Fence(fence[0], int(fence[1])) if fence else None
         return job
 
     def _encode(self, result: object) -> bytes:

@@ -25,6 +25,19 @@ def test_a_job_has_the_fields_of_its_message(fleet):
     assert job.fence.token > 0
 
 
+def test_a_lone_async_send_does_not_wait_for_the_next_turn_of_its_loop(flota_brokers, fleet):
+    jobs, group = queue.SimpleQueue(), flota.connect(flota_brokers.addresses).topic("t").group("g")
+
+    async def main():
+        sending = asyncio.create_task(fleet.topic("t").asend(7))
+        await asyncio.sleep(0)
+        assert jobs.get(timeout=PATIENCE).data == 7
+        await sending
+
+    with flota.Worker(group.handler(jobs.put)):
+        asyncio.run(main())
+
+
 def test_times_are_seconds_timedeltas_and_datetimes_of_any_zone(fleet):
     topic, west, east = fleet.topic("t"), timezone(timedelta(hours=-11)), timezone(timedelta(hours=11))
     group = topic.group("g", track=timedelta(hours=1))

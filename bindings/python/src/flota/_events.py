@@ -136,7 +136,10 @@ class LoopDispatcher(Dispatcher):
         contextvars.Context().run(loop.add_reader, queue.fileno(), self._on_readable)
 
     def flush(self) -> None:
-        if self._flush_by is None:
+        if self._flush_by is None and len(self._pending) == 1 and not self.interrupts:
+            # With no other request or running handler, nothing is likely to share this turn.
+            self.queue.flush()
+        elif self._flush_by is None:
             self._flush_by = time.monotonic() + MAX_FLUSH_DELAY
             self._loop.call_soon(self._flush_now)
         elif time.monotonic() > self._flush_by:

@@ -47,16 +47,18 @@ main() {
   ((${#failed[@]} == 0))
 }
 
-# Sets the `program` and the `arguments` of a suite.
+# Sets the `program`, the `arguments` and the `PATH` of a suite.
 choose() {
   local full='' short='' always=''
-  program=("$bench" "$1" --json)
+  program=("$bench" "$1" --json) PATH=$usual_path
+  # ChasquiMQ needs Redis 8.6, and both packages use the same server. Their proxy is a command of flota-benches.
+  [[ $1 != node && $1 != python ]] || PATH=$target/servers/redis-8/bin:$target/release:$PATH
   case $1 in
     rust) full='--rounds 7' short='--rounds 1 --messages 1000' ;;
-    node) program=(node bindings/node/bench/run.mjs) full='--rounds 5 --millions 3' short='--rounds 1 --quick' ;;
+    node) program=(node bindings/node/bench/run.mjs) full='--rounds 3 --millions 1' short='--rounds 1 --quick' ;;
     python)
       program=("$venv/bin/python" bindings/python/bench/run.py)
-      full='--rounds 5 --millions 2' short='--rounds 1 --quick' ;;
+      full='--rounds 3 --millions 1' short='--rounds 1 --quick' ;;
     e2e) always='--contenders raw-usual,flota,flota-64' full='--rounds 5' short='--rounds 1 --messages 1000' ;;
     peers)
       program=("$bench" e2e --peers --json)
@@ -84,6 +86,7 @@ prepare_environment() {
   bench=$target/release/flota-benches venv=$target/bench-venv
   # Debian puts nats-server in /usr/sbin.
   export PATH=$PATH:/usr/sbin FLOTA_BIN=$target/release/flota CARGO_INCREMENTAL=0 PYTHONDONTWRITEBYTECODE=1
+  usual_path=$PATH
   need cargo jq lscpu redis-cli redis-server setpriv taskset
   (($(nproc) >= 2)) || fail "the benchmarks need two cores"
   output=$(mktemp)
@@ -92,15 +95,16 @@ prepare_environment() {
 
 build() {
   local suite peers=(cargo build --locked --release --manifest-path benches/peers/Cargo.toml --target-dir benches/peers/target)
-  # Separately, so that the command gets the same features as in a release.
-  cargo build --locked --release -p flota
   cargo build --locked --release -p flota-benches --bin flota-benches
   for suite; do
     case $suite in
       rust | controls) "${peers[@]}" -p flota-peers ;;
       peers) need node npm; "${peers[@]}" -p flota-peers ;;
       nats) need nats-server; "${peers[@]}" -p flota-peer-nats ;;
+      # Separately, so that the command gets the same features as in a release.
+      http | bootstrap | drain) cargo build --locked --release -p flota ;;&
       drain) need python3 ;;
+      node | python) sim/servers.sh "$target/servers" >/dev/null ;;&
       node)
         need node npm
         [[ -d bindings/node/node_modules ]] || npm ci --prefix bindings/node --no-audit --no-fund
@@ -108,7 +112,9 @@ build() {
       python)
         "${PYTHON:-python3}" -m venv --clear "$venv"
         CARGO_TARGET_DIR=$target/bindings "$venv/bin/pip" install --quiet --disable-pip-version-check ./bindings/python \
-          --requirement bindings/python/bench/requirements.txt ;;
+          --requirement bindings/python/bench/requirements.txt
+        "$venv/bin/pip" install --quiet --disable-pip-version-check --no-deps \
+          --requirement bindings/python/bench/requirements-no-deps.txt ;;
     esac
   done
 }
@@ -148,9 +154,9 @@ versions() {
     rust | peers | controls) crates shove apalis-redis bullmq-official ;;&
     node | peers)
       node --print '"node " + process.versions.node'
-      jq --raw-output '.dependencies | "bullmq \(.bullmq)", "@imqueue/core \(.["@imqueue/core"])"' benches/peers/node/package.json ;;
+      jq --raw-output '.dependencies | to_entries[] | "\(.key) \(.value)"' benches/peers/node/package.json ;;
     nats) crates async-nats; nats-server --version | sed 's/: v/ /' ;;
-    python) "$venv/bin/python" --version; sed 's/==/ /' bindings/python/bench/requirements.txt ;;
+    python) "$venv/bin/python" --version; sed -n 's/==/ /p' bindings/python/bench/requirements*.txt ;;
   esac
 }
 

@@ -1,10 +1,13 @@
 //! The benchmarks behind `docs/performance.md`. `benches/measure.sh` runs them and saves their results.
 
+use std::time::Duration;
+
 use clap::Parser;
 
 mod bootstrap;
 mod controls;
 mod crowd;
+mod delay;
 mod e2e;
 mod fleet;
 mod hearing;
@@ -86,6 +89,14 @@ enum Command {
     #[command(after_help = "Examples:
   flota-benches contender flota 0 256 PORT send 1000 64 0")]
     Contender(e2e::Play),
+    /// Run a proxy that delays the replies of a local server, and print its port (used by the Node and Python benchmarks)
+    #[command(hide = true)]
+    Delay {
+        /// The server's port
+        port: u16,
+        /// The delay in microseconds
+        micros: u64,
+    },
     /// Run one client of `fleet` (used internally)
     #[command(hide = true)]
     FleetClient {
@@ -109,6 +120,7 @@ fn main() -> Outcome<()> {
         Command::Producers(options) => producers::run(&options),
         Command::Publish(options) => publish::run(&options),
         Command::Contender(play) => e2e::play(play),
+        Command::Delay { port, micros } => Ok(delay::run(port, Duration::from_micros(micros))?),
         Command::FleetClient { plan } => fleet::client::play(&plan),
     }
 }

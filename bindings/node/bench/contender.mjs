@@ -1,10 +1,13 @@
 // Runs one workload with one library, and prints its result as JSON: node contender.mjs LIBRARY PORT WORKLOAD
+//
+// All libraries acknowledge a job after its handler. Unless the workload is tracked, they keep no finished jobs.
 
 import { createRequire } from 'node:module';
+import { setTimeout } from 'node:timers/promises';
 
 import { connect } from 'flota';
 
-/** @typedef {{ kind: 'jobs' | 'sends' | 'bulk' | 'memory', concurrency: number, count: number, track?: boolean }} Workload */
+/** @typedef {{ kind: 'jobs' | 'cpu' | 'sends' | 'bulk' | 'memory', concurrency: number, count: number, track?: boolean }} Workload */
 /**
  * @typedef {object} Library
  * @property {() => Promise<unknown>} send
@@ -15,9 +18,12 @@ import { connect } from 'flota';
 
 const [name, port, json] = process.argv.slice(2);
 const { kind, concurrency, count, track } = /** @type {Workload} */ (JSON.parse(String(json)));
-// 64 bytes as JSON.
-const BODY = { id: 1234567, customer: 'customer-42', item: 'four red apples' };
+const requirePeer = createRequire(new URL('../../../benches/peers/node/', import.meta.url));
+/** 1 KiB as JSON. @type {{ id: number }} */
+const BODY = requirePeer('../order.json');
 const BULK = 1000;
+/** The time for which a job of the workload `cpu` waits. */
+const JOB_MS = 20;
 
 /** @returns {Library} */
 function flota() {
@@ -38,7 +44,7 @@ function flota() {
 
 /** @returns {Library} */
 function bullmq() {
-  const { Queue, Worker } = createRequire(new URL('../../../benches/peers/node/', import.meta.url))('bullmq');
+  const { Queue, Worker } = requirePeer('bullmq');
   const connection = { host: '127.0.0.1', port: Number(port), maxRetriesPerRequest: null };
   const queue = new Queue('bench', { connection, defaultJobOptions: track ? {} : { removeOnComplete: true } });
   return {
@@ -46,6 +52,27 @@ function bullmq() {
     sendBulk: () => queue.addBulk(Array(BULK).fill({ name: 'job', data: BODY })),
     work(handler) {
       const worker = new Worker('bench', handler, { connection, concurrency });
+      return () => worker.close();
+    },
+    close: () => queue.close(),
+  };
+}
+
+/** Without the events and the job cache, which its manual says to disable if they are not needed. @returns {Library} */
+function beeQueue() {
+  const Queue = requirePeer('bee-queue');
+  const redis = { host: '127.0.0.1', port: Number(port) };
+  const settings = { redis, getEvents: false, sendEvents: false, storeJobs: false, removeOnSuccess: true };
+  const queue = new Queue('bench', { ...settings, isWorker: false });
+  return {
+    send: () => queue.createJob(BODY).save(),
+    async sendBulk() {
+      const errors = await queue.saveAll(Array.from({ length: BULK }, () => queue.createJob(BODY)));
+      if (errors.size > 0) throw new AggregateError(errors.values());
+    },
+    work(handler) {
+      const worker = new Queue('bench', settings);
+      worker.process(concurrency, handler);
       return () => worker.close();
     },
     close: () => queue.close(),
@@ -67,17 +94,19 @@ async function sends(size, send) {
   return (count * 1000) / (performance.now() - start);
 }
 
-/** Returns jobs per second from a backlog, after a warm-up. @param {Library} library */
+/** Returns jobs per second from a backlog, or the process's microseconds of CPU time per job, after a warm-up. @param {Library} library */
 async function jobs(library) {
   await repeat((1.5 * count) / BULK, 1, library.sendBulk);
-  let [handled, start] = [0, 0];
+  let [handled, start, cpu] = [0, 0, process.cpuUsage()];
   return await new Promise((resolve) => {
     const stop = library.work(async ({ data }) => {
+      if (kind === 'cpu') await setTimeout(JOB_MS);
       if (data.id === BODY.id) handled += 1;
-      if (handled === count / 2) start = performance.now();
+      if (handled === count / 2) [start, cpu] = [performance.now(), process.cpuUsage()];
       if (handled !== 1.5 * count) return;
-      const rate = (count * 1000) / (performance.now() - start);
-      resolve(stop().then(() => rate));
+      const { user, system } = process.cpuUsage(cpu);
+      const result = kind === 'cpu' ? (user + system) / count : (count * 1000) / (performance.now() - start);
+      resolve(stop().then(() => result));
     });
   });
 }
@@ -92,13 +121,13 @@ async function memory(library) {
   });
   while (handled < count) {
     if (sent < count && sent - handled < 20 * BULK) await repeat(BULK, concurrency, library.send).then(() => (sent += BULK));
-    else await new Promise((resolve) => setTimeout(resolve, 1));
+    else await setTimeout(1);
   }
   await stop();
   return sizes;
 }
 
-const library = name === 'flota' ? flota() : bullmq();
-const run = { jobs, memory, sends: () => sends(1, library.send), bulk: () => sends(BULK, library.sendBulk) }[kind];
+const library = name === 'Flota' ? flota() : name === 'BullMQ' ? bullmq() : beeQueue();
+const run = { jobs, cpu: jobs, memory, sends: () => sends(1, library.send), bulk: () => sends(BULK, library.sendBulk) }[kind];
 console.log(JSON.stringify(await run(library)));
 await library.close();

@@ -1,8 +1,10 @@
-// Compares this package with BullMQ, and prints JSON lines: node bench/run.mjs [--rounds 5] [--millions 1] [--only TEXT] [--quick]
+// Compares this package with BullMQ and bee-queue, and prints JSON lines:
+//
+//   node bench/run.mjs [--rounds 3] [--millions 1] [--only ROW,ROW] [--quick]
 //
 // Each measurement has a new process and a new server, which share all cores. The libraries take turns to go first.
-// Build the package first, and keep the machine idle. --millions is the number of jobs in the memory row, and --quick uses
-// so few jobs that it only tests the benchmark.
+// Build the package, put `flota-benches` in PATH, and keep the machine idle. --millions is the number of jobs in the memory
+// row, and --quick uses so few jobs that it only tests the benchmark.
 
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -18,41 +20,56 @@ import { parseArgs } from 'node:util';
 
 const text = /** @type {const} */ ({ type: 'string' });
 const { values } = parseArgs({ options: { rounds: text, millions: text, only: text, quick: { type: 'boolean' } } });
-const { rounds = '5', millions = '1', only = '', quick } = values;
+const { rounds = '3', millions = '1', only, quick } = values;
 const here = fileURLToPath(new URL('.', import.meta.url));
 
-/** The counts are Flota's, and give each measurement about a second. @type {Record<string, Workload>} */
-const WORKLOADS = {
-  'Jobs, concurrency 1': { kind: 'jobs', concurrency: 1, count: 20_000 },
-  'Jobs, concurrency 8': { kind: 'jobs', concurrency: 8, count: 80_000 },
-  'Jobs, concurrency 64': { kind: 'jobs', concurrency: 64, count: 200_000 },
-  'Tracked jobs, concurrency 64': { kind: 'jobs', concurrency: 64, count: 50_000, track: true },
-  'Sends, one at a time': { kind: 'sends', concurrency: 1, count: 14_000 },
-  'Sends, 64 at once': { kind: 'sends', concurrency: 64, count: 150_000 },
-  'Sends in bulks of 1,000': { kind: 'bulk', concurrency: 1, count: 300_000 },
+/**
+ * The counts are those of the `LIBRARIES`, and give each measurement about a second. A `far` server is a round trip of 1 ms away.
+ * @typedef {Omit<Workload, 'count'> & { title: string, counts: number[], far?: boolean }} Row
+ * @type {Record<string, Row>}
+ */
+const ROWS = {
+  'jobs-1': { title: 'Jobs, concurrency 1', kind: 'jobs', concurrency: 1, counts: [30_000, 6000, 8000] },
+  'jobs-64': { title: 'Jobs, concurrency 64', kind: 'jobs', concurrency: 64, counts: [100_000, 12_000, 30_000] },
+  'jobs-64-far': { title: 'Jobs, concurrency 64, 1 ms away', kind: 'jobs', concurrency: 64, counts: [60_000, 12_000, 2000], far: true },
+  'tracked-64': { title: 'Tracked jobs, concurrency 64', kind: 'jobs', concurrency: 64, counts: [40_000, 12_000], track: true },
+  'cpu-64': { title: 'CPU time per job of 20 ms, concurrency 64', kind: 'cpu', concurrency: 64, counts: [6000, 6000, 6000] },
+  'sends-1': { title: 'Sends, one at a time', kind: 'sends', concurrency: 1, counts: [14_000, 8000, 14_000] },
+  'sends-64': { title: 'Sends, 64 at once', kind: 'sends', concurrency: 64, counts: [80_000, 20_000, 50_000] },
+  bulk: { title: 'Sends in bulks of 1,000', kind: 'bulk', concurrency: 1, counts: [100_000, 16_000, 50_000] },
+  'bulk-far': { title: 'Sends in bulks of 1,000, 1 ms away', kind: 'bulk', concurrency: 1, counts: [80_000, 16_000, 50_000], far: true },
 };
-const BULLMQ_COUNT = 12_000;
-const QUICK_COUNT = 2_000;
+const LIBRARIES = ['Flota', 'BullMQ', 'bee-queue'];
+const QUICK_COUNT = 2000;
+/** A rewrite of the append-only file would slow down only the libraries that store the most messages in their second. */
+const PERSISTENCE = ['--appendonly', 'yes', '--auto-aof-rewrite-percentage', '0'];
 
-/** @param {string} library @param {Workload} workload @param {string} appendonly */
-async function measure(library, workload, appendonly) {
+/** @param {string} library @param {Workload & { far?: boolean }} workload */
+async function measure(library, workload) {
   const probe = createServer().listen(0, '127.0.0.1');
   await once(probe, 'listening');
-  const port = String(/** @type {import('node:net').AddressInfo} */ (probe.address()).port);
+  let port = String(/** @type {import('node:net').AddressInfo} */ (probe.address()).port);
   await once(probe.close(), 'close');
   const dir = mkdtempSync(join(tmpdir(), 'flota-bench-'));
-  const settings = ['--bind', '127.0.0.1', '--port', port, '--dir', dir, '--save', '', '--appendonly', appendonly];
+  const settings = ['--bind', '127.0.0.1', '--port', port, '--dir', dir, '--save', '', ...(workload.kind === 'memory' ? [] : PERSISTENCE)];
   const server = spawn('redis-server', settings, { stdio: 'ignore' });
   const exited = once(server, 'exit');
+  let proxy;
   try {
     for (let tries = 0; spawnSync('redis-cli', ['-e', '-p', port, 'ping']).status !== 0; tries++) {
       if (tries === 500) throw new Error('redis-server has not started');
       await setTimeout(10);
     }
+    if (workload.far) {
+      proxy = spawn('flota-benches', ['delay', port, '1000'], { stdio: ['ignore', 'pipe', 'inherit'] });
+      await once(proxy, 'spawn');
+      port = String(await once(proxy.stdout, 'data')).trim();
+    }
     const command = [join(here, 'contender.mjs'), library, port, JSON.stringify(quick ? { ...workload, count: QUICK_COUNT } : workload)];
     return JSON.parse(execFileSync(process.execPath, command, { encoding: 'utf8' }));
   } finally {
-    server.kill();
+    proxy?.kill();
+    server.kill('SIGKILL');
     await exited;
     rmSync(dir, { recursive: true });
   }
@@ -74,22 +91,21 @@ function report(labels, ours, theirs) {
 }
 
 execFileSync('npm', ['ci', '--no-audit', '--no-fund'], { cwd: join(here, '../../../benches/peers/node'), stdio: 'pipe' });
-for (const appendonly of ['no', 'yes']) {
-  for (const [title, workload] of Object.entries(WORKLOADS).filter(([title]) => `${title} ${appendonly}`.includes(only))) {
-    /** @type {[number[], number[]]} */
-    const [ours, theirs] = [[], []];
-    const turns = [
-      async () => ours.push(await measure('flota', workload, appendonly)),
-      async () => theirs.push(await measure('bullmq', { ...workload, count: BULLMQ_COUNT }, appendonly)),
-    ];
-    for (let round = 0; round < Number(rounds); round++) for (const turn of turns.reverse()) await turn();
-    const row = `${workload.track ? 'tracked' : workload.kind}-${workload.concurrency}${appendonly === 'yes' ? '-aof' : ''}`;
-    report({ row, title: `${title} / BullMQ`, unit: 'per_second', note: `appendonly ${appendonly}` }, ours, theirs);
+const isChosen = (/** @type {string} */ row) => only?.split(',').includes(row) ?? true;
+for (const [row, { title, counts, ...workload }] of Object.entries(ROWS).filter(([row]) => isChosen(row))) {
+  const turns = counts.map((count, at) => ({ library: String(LIBRARIES[at]), count, results: /** @type {number[]} */ ([]) }));
+  const [ours, ...peers] = turns;
+  for (let round = 0; round < Number(rounds); round++) {
+    for (const { library, count, results } of turns.reverse()) results.push(await measure(library, { ...workload, count }));
+  }
+  const unit = workload.kind === 'cpu' ? 'micros' : 'per_second';
+  for (const { library, results } of peers) {
+    report({ row: `${row}-${library}-aof`, title: `${title} / ${library}`, unit, note: 'appendonly yes' }, ours?.results ?? [], results);
   }
 }
-if ('memory'.includes(only)) {
+if (isChosen('memory')) {
   const count = quick ? QUICK_COUNT : Number(millions) * 1e6;
-  const sizes = await measure('flota', { kind: 'memory', concurrency: 64, count }, 'no');
+  const sizes = await measure('Flota', { kind: 'memory', concurrency: 64, count });
   const title = `Memory after ${count.toLocaleString('en')} jobs / after a tenth`;
   report({ row: 'memory', title, unit: 'mebibytes' }, [sizes[9]], [sizes[0]]);
 }

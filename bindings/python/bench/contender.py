@@ -1,8 +1,7 @@
 """Runs one workload with one library, and prints its result as JSON: contender.py LIBRARY KIND CONCURRENCY COUNT PORT
 
-All libraries acknowledge a job after its handler, store no result and log nothing per job. All keep their default
-prefetch, except Dramatiq-256. The peers use hiredis, and both asynchronous contenders use uvloop. A process imports
-only one library.
+All libraries acknowledge a job after its handler, store no result and log nothing per job. The peers use hiredis, and
+the asynchronous contenders use uvloop. A process imports only one library.
 """
 
 import asyncio
@@ -15,7 +14,8 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -23,9 +23,12 @@ import uvloop
 
 Body = dict[str, Any]
 
-# With an id of seven digits, a body has 64 bytes as JSON.
+# With an id of seven digits, a body has 1 KiB as JSON.
+ORDER: Body = json.loads((Path(__file__).parents[3] / "benches/peers/order.json").read_text())
 FIRST_ID = 1_000_000
 BULK = 1000
+# The time for which a job of the workload `cpu` waits.
+JOB_SECONDS = 0.02
 # The memory workload sends this part of each bulk one at a time, and limits its backlog.
 SINGLE_SENDS = 100
 MAX_BACKLOG = 20_000
@@ -36,8 +39,9 @@ class Workload:
 
     def __init__(self, kind: str, concurrency: int, count: int) -> None:
         self.kind, self.concurrency, self.count = kind, concurrency, count
+        self.has_jobs = kind in ("jobs", "cpu")
         self.on_done: Callable[[], object] = lambda: None
-        self._sample = resident_mib if kind == "memory" else time.perf_counter
+        self._sample = {"memory": resident_mib, "cpu": time.process_time}.get(kind, time.perf_counter)
         self._samples: list[float] = []
         self._missing = bytearray(b"\1") * count
         self._counter = itertools.count(1)
@@ -45,16 +49,47 @@ class Workload:
 
     def bodies(self) -> Iterator[Body]:
         for number in range(self.count):
-            body = {"id": FIRST_ID + number, "customer": "customer-42", "item": "four red apples"}
-            yield body
             self._sent += 1
-            if self.kind == "sends":
-                self.record(body)
+            yield {**ORDER, "id": FIRST_ID + number}
 
     def bulks(self) -> Iterator[list[Body]]:
         bodies = self.bodies()
-        while bulk := list(itertools.islice(bodies, BULK)):
+        while bulk := list(itertools.islice(bodies, min(BULK, self.count // 10))):
             yield bulk
+
+    def send(self, send: Callable[[Body], object]) -> None:
+        """Sends all bodies. If the sends are measured, each unit of concurrency is a thread."""
+
+        def send_one(body: Body) -> None:
+            send(body)
+            if self.kind == "sends":
+                self.record(body)
+
+        if self.kind == "sends" and self.concurrency > 1:
+            with ThreadPoolExecutor(self.concurrency) as threads:
+                list(threads.map(send_one, self.bodies()))
+        else:
+            for body in self.bodies():
+                send_one(body)
+
+    async def asend(
+        self, send: Callable[[Body], Awaitable[object]], send_bulk: Callable[[list[Body]], Awaitable[object]]
+    ) -> None:
+        """Sends all bodies, and in bulks unless single sends are measured."""
+
+        async def send_each(bodies: Iterator[Body]) -> None:
+            for body in bodies:
+                await send(body)
+                self.record(body)
+
+        if self.kind == "sends":
+            await asyncio.gather(*map(send_each, [self.bodies()] * self.concurrency))
+            return
+        for bulk in self.bulks():
+            await send_bulk(bulk)
+            if self.kind == "bulk":
+                for body in bulk:
+                    self.record(body)
 
     def backlog(self) -> int:
         return self._sent - self._recorded
@@ -68,11 +103,14 @@ class Workload:
                 self.on_done()
 
     def result(self) -> float | list[float]:
-        """Returns the memory samples, or the rate per second. The first fifth is the warm-up."""
+        """Returns the memory samples, the CPU microseconds per job or the rate. The first fifth is the warm-up."""
         missing, recorded = sum(self._missing), next(self._counter) - 1
         if missing or recorded != self.count:
             sys.exit(f"{missing} of {self.count} jobs are missing after {recorded} deliveries")
-        return self._samples if self.kind == "memory" else 0.8 * self.count / (self._samples[9] - self._samples[1])
+        if self.kind == "memory":
+            return self._samples
+        seconds_each = (self._samples[9] - self._samples[1]) / (0.8 * self.count)
+        return seconds_each * 1e6 if self.kind == "cpu" else 1 / seconds_each
 
 
 def resident_mib() -> float:
@@ -91,8 +129,7 @@ def run_flota(url: str, work: Workload) -> None:
             work.record(job.data)
 
         if work.kind == "sends":
-            for body in work.bodies():
-                topic.send(body)
+            work.send(topic.send)
         elif work.kind == "jobs":
             for bulk in work.bulks():
                 topic.send_all(bulk)
@@ -118,17 +155,16 @@ async def run_flota_async(url: str, work: Workload) -> None:
 
         @topic.group("bench", concurrency=work.concurrency).handler
         async def handle(job: flota.Job[Body]) -> None:
+            if work.kind == "cpu":
+                await asyncio.sleep(JOB_SECONDS)
             work.record(job.data)
 
-        if work.kind == "sends":
-            for body in work.bodies():
-                await topic.asend(body)
-        elif work.kind == "jobs":
-            for bulk in work.bulks():
-                await topic.asend_all(bulk)
+        if work.kind != "memory":
+            await work.asend(topic.asend, topic.asend_all)
+        if work.has_jobs:
             async with flota.Worker(handle):
                 await done.wait()
-        else:
+        elif work.kind == "memory":
             async with flota.Worker(handle):
                 for bulk in work.bulks():
                     await asyncio.gather(*map(topic.asend, bulk[:SINGLE_SENDS]))
@@ -138,9 +174,55 @@ async def run_flota_async(url: str, work: Workload) -> None:
                 await done.wait()
 
 
-def run_dramatiq(url: str, work: Workload, prefetch: int = 0) -> None:
-    # Dramatiq reads this on import, and 0 selects its default.
-    os.environ.update(dramatiq_queue_prefetch=str(prefetch))
+async def run_chasquimq(url: str, work: Workload) -> None:
+    from chasquimq import Job, Queue, Worker
+
+    done = asyncio.Event()
+    work.on_done = done.set
+
+    async def handle(job: Job) -> None:
+        if work.kind == "cpu":
+            await asyncio.sleep(JOB_SECONDS)
+        work.record(job.data)
+
+    async with Queue("bench", redis_url=url) as queue:
+        await work.asend(
+            lambda body: queue.add("", body), lambda bulk: queue.add_bulk([{"name": "", "data": it} for it in bulk])
+        )
+    if work.has_jobs:
+        # Each of these features adds commands. The block time only shortens the stop.
+        plain = {"events_enabled": False, "delayed_enabled": False, "run_scheduler": False, "read_block_ms": 100}
+        worker = Worker("bench", handle, redis_url=url, concurrency=work.concurrency, **plain)
+        running = asyncio.create_task(worker.run())
+        await done.wait()
+        await worker.close()
+        await running
+
+
+async def run_blitzq(url: str, work: Workload) -> None:
+    from blitzq import Queue, Worker
+
+    # The mode "fast" loses the jobs of a worker that crashes.
+    queue = Queue("bench", redis_url=url, mode="reliable", store_results=False)
+
+    @queue.task
+    async def handle(body: Body) -> None:
+        if work.kind == "cpu":
+            await asyncio.sleep(JOB_SECONDS)
+        work.record(body)
+
+    await work.asend(handle.enqueue, lambda bulk: handle.enqueue_many([(body,) for body in bulk]))
+    if work.has_jobs:
+        # The timeout only shortens the stop.
+        worker = Worker(queue, concurrency=work.concurrency, block_timeout=0.1)
+        work.on_done = worker.stop
+        await worker.run()
+    await queue.close()
+
+
+def run_dramatiq(url: str, work: Workload) -> None:
+    # Dramatiq reads this on import. Its default of two messages for each thread is half as fast.
+    os.environ.update(dramatiq_queue_prefetch="256")
     import dramatiq
     from dramatiq.brokers.redis import RedisBroker
 
@@ -152,8 +234,7 @@ def run_dramatiq(url: str, work: Workload, prefetch: int = 0) -> None:
     def handle(body: Body) -> None:
         work.record(body)
 
-    for body in work.bodies():
-        handle.send(body)
+    work.send(handle.send)
     if work.kind == "jobs":
         broker.emit_after("process_boot")
         # The timeout only shortens the stop.
@@ -175,8 +256,7 @@ async def run_taskiq(url: str, work: Workload) -> None:
         work.record(body)
 
     await broker.startup()
-    for body in work.bodies():
-        await handle.kiq(body)
+    await work.asend(handle.kiq, lambda bulk: asyncio.gather(*map(handle.kiq, bulk)))
     if work.kind == "jobs":
         await Receiver(broker, max_async_tasks=work.concurrency, run_startup=False).listen(done)
     await broker.shutdown()
@@ -192,19 +272,20 @@ def run_celery(url: str, work: Workload) -> None:
         work.record(body)
 
     task = app.task(handle)
-    for body in work.bodies():
-        task.delay(body)
+    work.send(task.delay)
     if work.kind == "jobs":
         work.on_done = lambda: os.kill(os.getpid(), signal.SIGTERM)
         alone = {"without_gossip": True, "without_mingle": True, "without_heartbeat": True}
-        app.Worker(pool="solo", loglevel="ERROR", quiet=True, **alone).start()
+        pool = "solo" if work.concurrency == 1 else "threads"
+        app.Worker(pool=pool, concurrency=work.concurrency, loglevel="ERROR", quiet=True, **alone).start()
 
 
 LIBRARIES: dict[str, Callable[[str, Workload], None]] = {
     "Flota": run_flota,
     "Flota-async": lambda url, work: uvloop.run(run_flota_async(url, work)),
     "Dramatiq": run_dramatiq,
-    "Dramatiq-256": lambda url, work: run_dramatiq(url, work, prefetch=256),
+    "ChasquiMQ": lambda url, work: uvloop.run(run_chasquimq(url, work)),
+    "BlitzQ": lambda url, work: uvloop.run(run_blitzq(url, work)),
     "taskiq": lambda url, work: uvloop.run(run_taskiq(url, work)),
     "Celery": run_celery,
 }

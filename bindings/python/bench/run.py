@@ -1,7 +1,8 @@
-"""Compares this package with Dramatiq, taskiq and Celery, and prints JSON lines.
+"""Compares this package with other job libraries, and prints JSON lines.
 
 Each measurement has a new process and a new server, which share all cores. The libraries take turns to go first.
-Install a release build of the package and bench/requirements.txt on Linux, and keep the machine idle.
+`benches/measure.sh --build python` installs the libraries. Put Redis 8.6 or later and `flota-benches` in PATH, and keep
+the machine idle.
 """
 
 import argparse
@@ -28,25 +29,40 @@ class Row(NamedTuple):
     concurrency: int
     # Flota comes first. The counts are multiples of ten, and give each measurement about a second.
     counts: dict[str, int]
+    # Whether the server is a round trip of 1 ms away.
+    is_far: bool = False
 
 
-ROWS = [
-    Row("Jobs on 8 threads", "jobs", 8, {"Flota": 40_000, "Dramatiq": 3000, "Dramatiq-256": 4000}),
-    Row("Async jobs, concurrency 64", "jobs", 64, {"Flota-async": 80_000, "taskiq": 3000}),
-    Row("Jobs, one at a time", "jobs", 1, {"Flota": 10_000, "Celery": 1200}),
-    Row("Sends, one at a time", "sends", 1, {"Flota": 14_000, "Dramatiq": 5000, "taskiq": 3000, "Celery": 1200}),
-]
+def fastest(flota: int, chasquimq: int, blitzq: int, **others: int) -> dict[str, int]:
+    return {"Flota-async": flota, "ChasquiMQ": chasquimq, "BlitzQ": blitzq, **others}
+
+
+ROWS = {
+    "jobs-1": Row("Async jobs, concurrency 1", "jobs", 1, fastest(30_000, 12_000, 2000)),
+    "jobs-64": Row("Async jobs, concurrency 64", "jobs", 64, fastest(80_000, 24_000, 16_000, taskiq=3000, Celery=1500)),
+    "jobs-64-far": Row("Async jobs, concurrency 64, 1 ms away", "jobs", 64, fastest(60_000, 24_000, 10_000), True),
+    "cpu-64": Row("CPU time per async job of 20 ms, concurrency 64", "cpu", 64, fastest(5000, 5000, 5000)),
+    "threads-1": Row("Jobs on one thread", "jobs", 1, {"Flota": 15_000, "Celery": 1200}),
+    "threads-8": Row("Jobs on 8 threads", "jobs", 8, {"Flota": 40_000, "Dramatiq": 4000}),
+    "sends-1": Row("Async sends, one at a time", "sends", 1, fastest(14_000, 12_000, 8000, taskiq=4000)),
+    "sends-64": Row("Async sends, 64 at once", "sends", 64, fastest(60_000, 20_000, 10_000, Celery=1500)),
+    "blocking": Row("Blocking sends, one at a time", "sends", 1, {"Flota": 14_000, "Dramatiq": 5000, "Celery": 1500}),
+    "bulk": Row("Sends in bulks of 1,000", "bulk", 1, fastest(80_000, 60_000, 40_000)),
+    "bulk-far": Row("Sends in bulks of 1,000, 1 ms away", "bulk", 1, fastest(80_000, 60_000, 40_000), True),
+}
 MEMORY_ROWS = [("Memory on 8 threads", "Flota", 8), ("Memory with asyncio", "Flota-async", 64)]
-LABELS = {"Dramatiq-256": "Dramatiq, prefetch 256"}
 QUICK_COUNT = 1000
+# A rewrite of the append-only file would slow down only the libraries that store the most messages in their second.
+PERSISTENCE = ["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]
+STREAMS = {"taskiq": "taskiq", "ChasquiMQ": "{chasqui:bench}:stream", "BlitzQ": "blitzq:s:bench"}
 
 
 @contextlib.contextmanager
-def server(appendonly: str) -> Iterator[int]:
+def server(settings: list[str]) -> Iterator[int]:
     """Runs an empty Redis server, and yields its port."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
-    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--appendonly", appendonly]
+    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", "", *settings]
     with (
         tempfile.TemporaryDirectory(prefix="flota-bench-") as folder,
         subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL) as process,
@@ -58,26 +74,41 @@ def server(appendonly: str) -> Iterator[int]:
                 time.sleep(0.01)
             yield port
         finally:
-            process.terminate()
+            process.kill()
+
+
+@contextlib.contextmanager
+def proxy(port: int) -> Iterator[int]:
+    """Runs a proxy that adds a round trip of 1 ms, and yields its port."""
+    with subprocess.Popen(["flota-benches", "delay", str(port), "1000"], stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout
+            yield int(process.stdout.readline())
+        finally:
+            process.kill()
 
 
 def unacknowledged(library: str, redis: Any) -> int:
     """Returns the number of jobs that the server holds as waiting or running."""
-    if library.startswith("Dramatiq"):
+    if library == "Dramatiq":
         return int(redis.hlen("dramatiq:default.msgs"))
     if library == "Celery":
         return int(redis.llen("celery") + redis.hlen("unacked"))
-    stream = "taskiq" if library == "taskiq" else "stream:topic:bench:p:0"
+    stream = STREAMS.get(library, "stream:topic:bench:p:0")
     groups = redis.xinfo_groups(stream)
     return int(groups[0]["pending"] + groups[0]["lag"] if groups else redis.xlen(stream))
 
 
-def measure(library: str, kind: str, concurrency: int, count: int, appendonly: str) -> Any:
-    with server(appendonly) as port, Redis("127.0.0.1", port) as redis:
-        command = [sys.executable, HERE / "contender.py", library, kind, concurrency, count, port]
+def measure(library: str, kind: str, concurrency: int, count: int, is_far: bool = False) -> Any:
+    with (
+        server([] if kind == "memory" else PERSISTENCE) as port,
+        proxy(port) if is_far else contextlib.nullcontext(port) as their_port,
+        Redis("127.0.0.1", port) as redis,
+    ):
+        command = [sys.executable, HERE / "contender.py", library, kind, concurrency, count, their_port]
         # A contender that has lost a job would wait for it forever.
         output = subprocess.check_output(list(map(str, command)), timeout=60 + count / 1000)
-        found, expected = unacknowledged(library, redis), count if kind == "sends" else 0
+        found, expected = unacknowledged(library, redis), count if kind in ("sends", "bulk") else 0
     if found != expected:
         sys.exit(f"{library} left {found} jobs on the server instead of {expected}")
     return json.loads(output.splitlines()[-1])
@@ -90,34 +121,33 @@ def report(ours: list[float], theirs: list[float], **labels: str) -> None:
     print(json.dumps({**labels, **medians, "range": [min(ratios), max(ratios)]}), flush=True)
 
 
-def compare(row: Row, rounds: int, appendonly: str, quick: bool) -> None:
-    rates: dict[str, list[float]] = {library: [] for library in row.counts}
+def compare(name: str, row: Row, rounds: int, quick: bool) -> None:
+    results: dict[str, list[float]] = {library: [] for library in row.counts}
     for number in range(rounds):
-        for library in reversed(rates) if number % 2 else rates:
+        for library in reversed(results) if number % 2 else results:
             count = QUICK_COUNT if quick else row.counts[library]
-            rates[library].append(measure(library, row.kind, row.concurrency, count, appendonly))
-    flota, *peers = rates
+            results[library].append(measure(library, row.kind, row.concurrency, count, row.is_far))
+    flota, *peers = results
     for peer in peers:
-        name = f"{row.kind}-{row.concurrency}-{peer}{'-aof' if appendonly == 'yes' else ''}"
-        title = f"{row.title} / {LABELS.get(peer, peer)}"
-        report(rates[flota], rates[peer], row=name, title=title, unit="per_second", note=f"appendonly {appendonly}")
+        labels = {"row": f"{name}-{peer}-aof", "title": f"{row.title} / {peer}", "note": "appendonly yes"}
+        report(results[flota], results[peer], unit="micros" if row.kind == "cpu" else "per_second", **labels)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=5, help="measurements of each rate (default: 5)")
-    parser.add_argument("--only", default="", metavar="TEXT", help="select rows, as in Sends, Memory or 'threads no'")
+    parser.add_argument("--rounds", type=int, default=3, help="measurements of each rate (default: 3)")
+    parser.add_argument("--only", default=",".join([*ROWS, "memory"]), metavar="ROWS", help="default: %(default)s")
     parser.add_argument("--millions", type=int, default=1, help="millions of jobs in each memory row (default: 1)")
     parser.add_argument("--quick", action="store_true", help="use so few jobs that the run only tests the benchmark")
     args = parser.parse_args()
-    for appendonly in ("no", "yes"):
-        for row in ROWS:
-            if args.only in f"{row.title} {appendonly}":
-                compare(row, args.rounds, appendonly, args.quick)
+    chosen = args.only.split(",")
+    for name, row in ROWS.items():
+        if name in chosen:
+            compare(name, row, args.rounds, args.quick)
     count = QUICK_COUNT if args.quick else args.millions * 1_000_000
     for what, library, concurrency in MEMORY_ROWS:
-        if args.only in what:
-            sizes = measure(library, "memory", concurrency, count, "no")
+        if "memory" in chosen:
+            sizes = measure(library, "memory", concurrency, count)
             title = f"{what} after {count:,} jobs / after a tenth"
             report(sizes[-1:], sizes[:1], row="memory", title=title, unit="mebibytes")
 

@@ -59,7 +59,7 @@ choose() {
     python)
       program=("$venv/bin/python" bindings/python/bench/run.py)
       full='--rounds 3 --millions 1' short='--rounds 1 --quick' ;;
-    e2e) always='--contenders raw-usual,flota,flota-64' full='--rounds 5' short='--rounds 1 --messages 1000' ;;
+    e2e) always='--contenders raw-usual,raw-64,flota,flota-64' full='--rounds 5' short='--rounds 1 --messages 1000' ;;
     peers)
       program=("$bench" e2e --peers --json)
       always='--contenders flota,shove,apalis,bullmq,bullmq-rust,imqueue --rows send,consume,latency'

@@ -327,6 +327,7 @@ pub(crate) fn play(play: Play) -> Outcome<()> {
     // Spawn the job, because the thread that calls `block_on` is not a worker.
     let done = match play.name.as_str() {
         "raw" => runtime.spawn(raw::run(job, false)),
+        "raw-64" => runtime.spawn(raw::run(Job { load: play.senders, ..job }, false)),
         "raw-usual" => runtime.spawn(raw::run(job, true)),
         _ => runtime.spawn(flota::run(job, play.senders)),
     };

@@ -43,7 +43,7 @@ pub(crate) const ACK_EACH: &str = "acked after each handler; other consumers rec
 pub(crate) fn own() -> Outcome<Vec<Contender>> {
     Ok(vec![
         Contender {
-            setup: "default runtime, 1 task, batches of 100",
+            setup: "default runtime, 1 task, batches of 256",
             promise: "acked per batch when read; no crash recovery",
             ..Contender::own(YARDSTICK, "raw", DEFAULT_RUNTIME, 1)?
         },
@@ -52,6 +52,12 @@ pub(crate) fn own() -> Outcome<Vec<Contender>> {
             promise: "a crashed responder loses its request",
             jobs: &["call"],
             ..Contender::own("raw-usual", "raw-usual", DEFAULT_RUNTIME, 1)?
+        },
+        Contender {
+            setup: "default runtime, 1 task, batches of 64",
+            promise: "acked per batch when read; no crash recovery",
+            jobs: &["send", "both"],
+            ..Contender::own("raw-64", "raw-64", DEFAULT_RUNTIME, 64)?
         },
         Contender { setup: "default runtime, 256 tasks", ..Contender::own("flota", "flota", DEFAULT_RUNTIME, 256)? },
         Contender {

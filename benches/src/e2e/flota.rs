@@ -18,8 +18,8 @@ pub(crate) async fn run(job: Job, senders: u64) -> Outcome<Figures> {
         "partitions" => client.topic("bench").partitions(u32::try_from(job.load)?),
         _ => client.topic("bench"),
     };
-    // The default of 256, or more to keep a large fleet busy.
-    let in_hand = u32::try_from(senders)?.max(256);
+    // More than the default keeps a large fleet busy.
+    let in_hand = u32::try_from(senders.max(job.in_flight()))?;
     match job.what.as_str() {
         "send" => {
             let watch = Watch::start();

@@ -17,6 +17,9 @@ use rustix::time::{ClockId, clock_gettime};
 /// A result with a boxed error.
 pub(crate) type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
+/// The messages that every contender keeps in flight by default.
+pub(crate) const IN_FLIGHT: u64 = 256;
+
 /// One measurement.
 #[derive(Clone, Debug)]
 pub(crate) struct Job {
@@ -34,8 +37,8 @@ pub(crate) struct Job {
     pub(crate) count: u64,
     /// The body size in bytes; at least 8 for `latency`.
     pub(crate) size: usize,
-    /// Messages per second for `latency`, concurrent callers for `call`, or the number of `partitions`. For the
-    /// baseline's `both`, a nonzero value overrides the number of messages in flight.
+    /// Messages per second for `latency`, concurrent callers for `call`, or the number of `partitions`. For `send`,
+    /// `consume` and the baseline's `both`, a nonzero value overrides the number of messages in flight.
     pub(crate) load: u64,
 }
 
@@ -48,6 +51,11 @@ impl Job {
         let ports = ports.split(',').map(str::parse).collect::<Result<_, _>>()?;
         let (count, size, load) = (count.parse()?, size.parse()?, load.parse()?);
         Ok(Self { ports, what: what.clone(), count, size, load })
+    }
+
+    /// The number of unconfirmed sends, and of unacknowledged deliveries.
+    pub(crate) fn in_flight(&self) -> u64 {
+        if self.load > 0 && matches!(&*self.what, "send" | "consume" | "both") { self.load } else { IN_FLIGHT }
     }
 
     /// The body of a `latency` message: its due time, padded with `x`.

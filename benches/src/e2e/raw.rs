@@ -1,4 +1,4 @@
-//! The baseline: a hand-written loop on the `redis` crate that works in batches of 100.
+//! The baseline: a hand-written loop on the `redis` crate that keeps as many messages in flight as Flota does.
 //!
 //! Each message has one field. Nothing is claimed from dead consumers, retried or trimmed.
 
@@ -7,9 +7,10 @@ use std::sync::Arc;
 use redis::aio::MultiplexedConnection;
 use redis::{Pipeline, Value};
 
-use super::job::{Figures, Job, Outcome, Tally, Watch, percentiles, resident};
+use super::job::{Figures, IN_FLIGHT, Job, Outcome, Tally, Watch, percentiles, resident};
 
-const BATCH: usize = 100;
+/// The messages in flight, unless the job has its own number.
+const BATCH: usize = IN_FLIGHT as usize;
 const STREAM: &str = "raw";
 const GROUP: &str = "g";
 const LISTENERS: u64 = 10;
@@ -49,16 +50,11 @@ async fn send(connection: &mut MultiplexedConnection, job: &Job) -> Outcome<()> 
     let body = vec![b'x'; job.size];
     let mut left = job.count as usize;
     while left > 0 {
-        let batch = left.min(batch(job));
+        let batch = left.min(job.in_flight() as usize);
         add(connection, std::iter::repeat_n(&body, batch)).await?;
         left -= batch;
     }
     Ok(())
-}
-
-/// The number of messages per pipeline.
-fn batch(job: &Job) -> usize {
-    if job.what == "both" && job.load > 0 { job.load as usize } else { BATCH }
 }
 
 async fn add(connection: &mut MultiplexedConnection, bodies: impl Iterator<Item = impl AsRef<[u8]>>) -> Outcome<()> {
@@ -145,7 +141,7 @@ impl Reader {
         let mut create = redis::cmd("XGROUP");
         create.arg("CREATE").arg(STREAM).arg(GROUP).arg("0").arg("MKSTREAM");
         let () = create.query_async(&mut connection).await?;
-        Ok(Self(connection, batch(job)))
+        Ok(Self(connection, job.in_flight() as usize))
     }
 
     /// Reads batches until the tally is complete. Each read is pipelined after the `XACK` of the previous batch.

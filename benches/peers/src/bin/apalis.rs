@@ -100,7 +100,7 @@ async fn consume(job: &Job, tally: &Arc<Tally>) -> Outcome<()> {
     let (storage, tally) = (storage(job).await?.poll_with_interval(POLL), tally.clone());
     tokio::spawn(async move {
         let worker = WorkerBuilder::new(format!("bench-{}", std::process::id())).backend(storage);
-        if let Err(error) = worker.concurrency(BATCH).data(tally).build(handle).run().await {
+        if let Err(error) = worker.concurrency(TASKS as usize).data(tally).build(handle).run().await {
             eprintln!("apalis does not consume: {error}");
             std::process::exit(1);
         }

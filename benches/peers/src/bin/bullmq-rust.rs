@@ -16,8 +16,6 @@ mod job;
 use job::{Figures, Job, Outcome, Tally, Watch};
 
 const NAME: &str = "bench";
-/// The number of sending tasks, and the worker's concurrency. Flota has as many messages in flight.
-const TASKS: u64 = 256;
 
 /// A job's data, which BullMQ stores as JSON.
 #[derive(Clone, Serialize)]
@@ -64,9 +62,10 @@ fn connection(job: &Job) -> RedisConnectionOptions {
 }
 
 async fn send(queue: &Arc<Queue>, job: &Job) -> Outcome<()> {
+    let tasks = job.in_flight();
     let task = |n| {
         let (queue, body) = (queue.clone(), Body::new(job, 0));
-        let share = job.count / TASKS + u64::from(n < job.count % TASKS);
+        let share = job.count / tasks + u64::from(n < job.count % tasks);
         tokio::spawn(async move {
             for _ in 0..share {
                 queue.add("job", &body).await?;
@@ -74,7 +73,7 @@ async fn send(queue: &Arc<Queue>, job: &Job) -> Outcome<()> {
             Outcome::Ok(())
         })
     };
-    for task in (0..TASKS).map(task).collect::<Vec<_>>() {
+    for task in (0..tasks).map(task).collect::<Vec<_>>() {
         task.await??;
     }
     Ok(())
@@ -83,7 +82,7 @@ async fn send(queue: &Arc<Queue>, job: &Job) -> Outcome<()> {
 async fn consume(job: &Job, tally: Arc<Tally>) -> Outcome<Worker> {
     let options = WorkerOptions::new()
         .connection(connection(job))
-        .concurrency(TASKS as usize)
+        .concurrency(job.in_flight() as usize)
         .remove_on_complete(RemoveOnFinish::Bool(true))
         .remove_on_fail(RemoveOnFinish::Bool(true));
     let handle = move |job: bullmq::Job, _cancel: bullmq::worker::CancellationToken| {

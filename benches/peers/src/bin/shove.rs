@@ -1,4 +1,4 @@
-//! `shove` on Redis Streams: a consumer group with 256 messages in hand, each handled and acknowledged by itself.
+//! `shove` on Redis Streams: a consumer group whose messages are each handled and acknowledged by themselves.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,6 @@ use shove::{
 mod job;
 
 use job::{Figures, Job, Outcome, Tally, Watch};
-
-const TASKS: u64 = 256;
-const IN_HAND: u16 = 256;
 
 /// Its bodies are JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,16 +60,16 @@ async fn run(job: Job) -> Outcome<Figures> {
     match job.what.as_str() {
         "send" => send(publisher, &job).await?,
         "consume" => {
-            consume(broker, &tally);
+            consume(broker, &job, &tally)?;
             tally.complete().await;
         }
         "both" => {
-            consume(broker, &tally);
+            consume(broker, &job, &tally)?;
             send(publisher, &job).await?;
             tally.complete().await;
         }
         "latency" | "loaded" => {
-            consume(broker, &tally);
+            consume(broker, &job, &tally)?;
             pace(publisher, &job, &tally).await?;
             tally.complete().await;
         }
@@ -82,9 +79,10 @@ async fn run(job: Job) -> Outcome<Figures> {
 }
 
 async fn send(publisher: Publisher<Redis>, job: &Job) -> Outcome<()> {
+    let tasks = job.in_flight();
     let task = |n| {
         let (publisher, body) = (publisher.clone(), Body::new(job, 0));
-        let share = job.count / TASKS + u64::from(n < job.count % TASKS);
+        let share = job.count / tasks + u64::from(n < job.count % tasks);
         tokio::spawn(async move {
             for _ in 0..share {
                 publisher.publish::<Work>(&body).await?;
@@ -92,24 +90,25 @@ async fn send(publisher: Publisher<Redis>, job: &Job) -> Outcome<()> {
             Outcome::Ok(())
         })
     };
-    for task in (0..TASKS).map(task).collect::<Vec<_>>() {
+    for task in (0..tasks).map(task).collect::<Vec<_>>() {
         task.await??;
     }
     Ok(())
 }
 
 /// Until the process ends.
-fn consume(broker: Broker<Redis>, tally: &Arc<Tally>) {
-    let tally = tally.clone();
+fn consume(broker: Broker<Redis>, job: &Job, tally: &Arc<Tally>) -> Outcome<()> {
+    let (tally, count) = (tally.clone(), u16::try_from(job.in_flight())?);
     tokio::spawn(async move {
         let mut group = broker.consumer_group().with_context(tally);
-        let config = RedisConsumerGroupConfig::new(1..=1).with_prefetch_count(IN_HAND).with_concurrent_processing(true);
+        let config = RedisConsumerGroupConfig::new(1..=1).with_prefetch_count(count).with_concurrent_processing(true);
         if let Err(error) = group.register::<Work, _>(ConsumerGroupConfig::new(config), || Handler).await {
             eprintln!("shove does not consume: {error}");
             std::process::exit(1);
         }
         group.run_until_timeout(std::future::pending::<()>(), Duration::from_secs(1)).await
     });
+    Ok(())
 }
 
 async fn pace(publisher: Publisher<Redis>, job: &Arc<Job>, tally: &Arc<Tally>) -> Outcome<()> {

@@ -10,7 +10,9 @@ __all__ = [
     "Queue",
     "Refused",
     "delay",
+    "is_plain",
     "is_traceparent",
+    "on_fork",
     "unique_id",
 ]
 

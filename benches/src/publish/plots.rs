@@ -6,7 +6,7 @@ use crate::plot::{Series, bars, lines};
 use crate::scale::PerMessage;
 
 pub(super) fn throughput(scores: &[Score]) -> String {
-    let drawn = |contender: &str| !contender.starts_with("flota-");
+    let drawn = |contender: &str| !contender.starts_with("flota-") && contender != "raw-64";
     let own =
         |score: &&Score| matches!(&*score.what, "send" | "consume") && score.cores == "own" && drawn(&score.contender);
     let own: Vec<&Score> = scores.iter().filter(own).collect();

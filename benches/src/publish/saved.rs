@@ -89,16 +89,28 @@ impl Saved {
     /// A sentence that names the commit and the machine, but only if all results share them.
     pub(super) fn origin(&self) -> String {
         let runs: Option<Vec<&Run>> = self.suites.values().map(|suite| suite.run.as_ref()).collect();
-        let origins = names(&runs.unwrap_or_default(), |run| {
-            let version = |tool| run.tools.get(tool).map_or("unknown", String::as_str);
-            let tools = format!("Rust {} and Redis {}", version("rustc"), version("redis-server"));
-            format!("commit {:.8} and {}, with {tools}", run.commit, run.machine())
+        let runs = runs.unwrap_or_default();
+        let origins = names(&runs, |run| {
+            format!("commit {:.8} and {}, with Rust {}", run.commit, run.machine(), run.version("rustc"))
         });
+        let servers = names(&runs, |run| run.version("redis-server").into()).join(" or ");
         match &origins[..] {
-            [only] => format!("All figures were measured on {only}.\n"),
+            [only] => format!("All figures were measured on {only} and Redis {servers}.\n"),
             _ => "The figures were not all measured on the same commit and machine, so compare only within a row.\n"
                 .into(),
         }
+    }
+
+    /// The title and version of each tool that a suite has recorded under the given name.
+    ///
+    /// # Errors
+    ///
+    /// A recorded run lacks a version.
+    pub(super) fn versions(&self, suite: &str, tools: &[(&str, &str)]) -> Outcome<Vec<String>> {
+        let version = |(title, name): &(&str, &str)| {
+            self.find(suite, name, |suite| Some(format!("{title} {}", suite.run.as_ref()?.tools.get(*name)?)))
+        };
+        tools.iter().map(version).filter_map(Result::transpose).collect()
     }
 
     /// A table of the recorded runs, and the suites that have no record.
@@ -143,6 +155,10 @@ impl Index<&str> for Saved {
 }
 
 impl Run {
+    fn version(&self, tool: &str) -> &str {
+        self.tools.get(tool).map_or("unknown", String::as_str)
+    }
+
     fn machine(&self) -> String {
         format!("{} {}cores ({})", self.cores, if self.is_virtual { "virtual " } else { "" }, self.processor)
     }
@@ -175,6 +191,12 @@ mod tests {
     fn a_recorded_run_must_have_each_published_result() {
         let find = |suite| saved(RUN, "").find(suite, "row", |suite| suite.figures.first().cloned());
         assert!(matches!(["first", "second", "absent"].map(find), [Err(_), Ok(None), Ok(None)]));
+    }
+
+    #[test]
+    fn a_recorded_run_must_have_each_published_version() {
+        assert_eq!(saved(RUN, "").versions("first", &[("Redis", "redis-server")]).expect("a version"), ["Redis 7.0"]);
+        assert!(saved(RUN, "").versions("first", &[("BullMQ", "bullmq")]).is_err());
     }
 
     #[test]

@@ -28,13 +28,28 @@ enum Source {
 /// A title of the form `MEASUREMENT / BASELINE`, a suite, and the comparison in it.
 type Pick = (&'static str, &'static str, Source);
 
-/// The language and the other library, the suite, and the comparisons of sending and of handling.
-const LIBRARIES: &[(&str, &str, [Source; 2])] = &[
-    ("Rust, shove", "rust", [Row("send-shove-aof", 0), Row("consume-shove-aof", 0)]),
-    ("Rust, BullMQ", "rust", [Row("send-bullmq-rust-aof", 0), Row("consume-bullmq-rust-aof", 0)]),
-    ("Node, BullMQ", "node", [Row("sends-64-aof", 0), Row("jobs-64-aof", 0)]),
-    ("Python, Celery", "python", [Row("sends-1-Celery-aof", 0), Row("jobs-1-Celery-aof", 0)]),
-    ("Python, Dramatiq", "python", [Row("sends-1-Dramatiq-aof", 0), Row("jobs-8-Dramatiq-256-aof", 0)]),
+/// A language, its suite, the prefixes of its rows for sending and for handling, and its usual library.
+const LANGUAGES: [(&str, &str, [&str; 2], &str); 3] = [
+    ("Rust", "rust", ["send", "consume"], "apalis"),
+    ("Node", "node", ["sends-64", "jobs-64"], "BullMQ"),
+    ("Python", "python", ["sends-64", "jobs-64"], "Celery"),
+];
+
+/// The titles of the other libraries and of the servers, with the names under which their versions are recorded.
+type Tools = &'static [(&'static str, &'static str)];
+
+const REDIS: (&str, &str) = ("Redis", "redis-server");
+const RUST_TOOLS: Tools = &[("shove", "shove"), ("apalis", "apalis-redis"), ("bullmq-rust", "bullmq-official"), REDIS];
+const NATS_TOOLS: Tools = &[("NATS", "nats-server"), ("async-nats", "async-nats")];
+const NODE_TOOLS: Tools = &[("BullMQ", "bullmq"), ("bee-queue", "bee-queue"), ("Node", "node"), REDIS];
+const PYTHON_TOOLS: Tools = &[
+    ("ChasquiMQ", "chasquimq"),
+    ("BlitzQ", "blitzq"),
+    ("taskiq", "taskiq"),
+    ("Celery", "celery"),
+    ("Dramatiq", "dramatiq"),
+    ("Python", "Python"),
+    REDIS,
 ];
 
 const ONE_BROKER: &[Pick] = &[
@@ -56,9 +71,9 @@ const ONE_BROKER: &[Pick] = &[
 ];
 
 const NATS: &[Pick] = &[
-    ("Sends / NATS", "nats", Rate("send, 64 B, file", "own", "flota")),
-    ("Sends, 1 KiB / NATS", "nats", Rate("send, 1 KiB, file", "own", "flota")),
-    ("Jobs / NATS", "nats", Rate("consume, 64 B, file", "own", "flota")),
+    ("Sends, 64 B, 256 at once / NATS", "nats", Rate("send, 64 B, file", "own", "flota")),
+    ("Sends, 256 at once / NATS", "nats", Rate("send, 1 KiB, file", "own", "flota")),
+    ("Jobs, 64 B, concurrency 256 / NATS", "nats", Rate("consume, 64 B, file", "own", "flota")),
 ];
 
 const FLEETS: &[Pick] = &[
@@ -105,14 +120,21 @@ const HTTP: &[Pick] = &[
 ///
 /// A recorded run lacks a result.
 pub(super) fn readme(saved: &Saved) -> Outcome<String> {
-    let cell = |figure: &Figure| format!("{} ({:.1}×)", value(figure), figure.ratio);
+    let against = |figure: &Figure| format!("{:.1} × {}", figure.ratio, split_title(figure).1);
     let mut rows = Vec::new();
-    for &(title, suite, sources) in LIBRARIES {
-        if let [sends, jobs] = &pick(saved, &sources.map(|source| (title, suite, source)))?[..] {
-            rows.push([title.into(), cell(sends), cell(jobs)]);
+    for (language, name, prefixes, usual) in LANGUAGES {
+        for (work, prefix) in ["sends", "jobs"].into_iter().zip(prefixes) {
+            let cells = saved.find(name, prefix, |suite| {
+                let is_chosen = |figure: &&Figure| figure.row == format!("{prefix}-{}-aof", split_title(figure).1);
+                let peers = || suite.figures.iter().filter(is_chosen);
+                let usual = peers().find(|figure| split_title(figure).1 == usual)?;
+                let fastest = peers().min_by(|one, other| one.ratio.total_cmp(&other.ratio))?;
+                Some([format!("{language}, {work}"), value(usual), against(usual), against(fastest)])
+            });
+            rows.extend(cells?);
         }
     }
-    Ok(table(["Language, other library", ">Sending", ">Handling"], rows))
+    Ok(table(["Language", ">Flota", "Usual library", "Fastest other library"], rows))
 }
 
 /// The generated parts of `docs/performance.md`, by the name of their markers.
@@ -122,12 +144,16 @@ pub(super) fn readme(saved: &Saved) -> Outcome<String> {
 /// A recorded run lacks a result.
 pub(super) fn tables(saved: &Saved) -> Outcome<Vec<(&'static str, String)>> {
     let persistent = |suite| saved[suite].figures.iter().filter(|figure| figure.row.ends_with("-aof")).cloned();
+    let libraries = |figures: Vec<Figure>, versions: Vec<String>| {
+        format!("{}\nVersions: {}.\n", comparisons(figures), versions.join(", "))
+    };
+    let rust_versions = [saved.versions("rust", RUST_TOOLS)?, saved.versions("nats", NATS_TOOLS)?].concat();
     Ok(vec![
         ("origin", saved.origin()),
         ("one-broker", comparisons(pick(saved, ONE_BROKER)?)),
-        ("rust", comparisons(persistent("rust").chain(pick(saved, NATS)?))),
-        ("node", comparisons(persistent("node"))),
-        ("python", comparisons(persistent("python"))),
+        ("rust", libraries(persistent("rust").chain(pick(saved, NATS)?).collect(), rust_versions)),
+        ("node", libraries(persistent("node").collect(), saved.versions("node", NODE_TOOLS)?)),
+        ("python", libraries(persistent("python").collect(), saved.versions("python", PYTHON_TOOLS)?)),
         ("fleets", comparisons(pick(saved, FLEETS)?)),
         ("changes", values(&[pick(saved, JOINS)?, saved["drain"].figures.clone()].concat())),
         ("workers", values(&pick(saved, WORKERS)?)),

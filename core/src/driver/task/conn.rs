@@ -18,7 +18,6 @@ use crate::id::ConnId;
 use crate::output::{Closed, ClosedReason};
 use crate::reply::Reply;
 use crate::time::Mono;
-#[cfg(all(test, not(loom)))]
 pub(crate) use window::WINDOW;
 use window::Window;
 
@@ -430,7 +429,7 @@ impl Output {
             if self.bytes.capacity() > MAX_IDLE_BUFFER {
                 self.bytes = Vec::new();
             }
-        } else if self.at >= window::WINDOW && self.at * 2 >= self.bytes.len() {
+        } else if self.at >= WINDOW && self.at * 2 >= self.bytes.len() {
             // Amortized: this moves no more bytes than were written since the last compaction.
             self.bytes.drain(..self.at);
             self.at = 0;

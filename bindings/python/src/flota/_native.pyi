@@ -10,7 +10,9 @@ __all__ = [
     "Queue",
     "Refused",
     "delay",
+    "is_plain",
     "is_traceparent",
+    "on_fork",
     "unique_id",
 ]
 
@@ -78,4 +80,6 @@ class Queue:
 
 def delay(options: str) -> float | None: ...
 def unique_id(name: str) -> str: ...
+def on_fork() -> None: ...
+def is_plain(value: object) -> bool: ...
 def is_traceparent(text: str) -> bool: ...

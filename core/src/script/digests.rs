@@ -24,7 +24,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "2c1234e39422010059dee230f18226ab89d1ab46", // Reap
     "b5ec40bfc0220ea3c679c9710f0aa2cac4764ed5", // Rejoin
     "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53", // Release
-    "6ac14fa09cba5249e894010705f8d81320031a39", // Renew
+    "fe9b58d8d3a725007d6a78b626d6119134aad6b4", // Renew
     "a139ce94b90fa5cde6bf70516cd1d90d34d0c98e", // Replay
     "883a05834e756c611a72a4470de36b9381221c33", // Retry
     "d9b1a204c41e3f95b50033c5d4391caf702f9677", // Schedule
@@ -47,7 +47,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "4c781194be1cda1ac29cb1fc873ac6d7938b5de1", // Positions
     "e588b7bddb4d41c6564ea5bea78ccbea081c4738", // Wake
     "15d082dacbe2fd27af4b9f2f2a1abe88c8d9d2cd", // WriteProbe
-    "f4e5d4c4918abbce5707a382f48898dddf35905f", // CountWaiting
+    "3b00209c550d8266333d37d8222730f09ee1a3c9", // CountWaiting
     "57ff76d0e6c290b13cc994d9a1b464392e6ac18c", // Expiring
     "d4d1907f27b3331a57470d2347ba6b2ae9ba29b6", // Heartbeat
     "05d89a928de269924df983f70fe1bd23b5ba5d5c", // Marked

@@ -162,7 +162,8 @@ impl Broadcast {
         self.topic.send_text(body).await
     }
 
-    /// Publishes the messages in order, and returns their results in the same order; see [`Topic::send_all`].
+    /// Publishes the messages in order, and returns their results in the same order; see [`Topic::send_all`]. Up to 256
+    /// messages per ready broker are unconfirmed at a time.
     pub async fn publish_all<I>(&self, messages: I) -> Vec<Result<Stored, Error>>
     where
         I: IntoIterator,

@@ -259,7 +259,7 @@ impl List {
         I::Item: Serialize,
     {
         let ops = messages.into_iter().map(|message| self.op(&message, when));
-        self.client.store_all(ops).await
+        self.client.store_all(ops, false).await
     }
 
     /// Pushes a stream of tagged messages in order, and returns each result as soon as it is known; see

@@ -17,7 +17,8 @@ use crate::op::{Op, Stored};
 
 /// The unconfirmed messages that keep one nearby broker busy between replies.
 const STREAM_PER_BROKER: usize = 256;
-/// Enough for a broker that is a few milliseconds away. A stream takes fewer, because its caller may stop at a failure.
+/// Enough for a broker that is a few milliseconds away. A stream takes fewer, because its caller may stop at a failure. So does
+/// a channel, whose broker could otherwise trim messages before any subscriber has had a chance to read them.
 const BULK_PER_BROKER: usize = 1024;
 
 /// The results of a stream of messages, in the order in which they complete. Created by
@@ -95,21 +96,29 @@ impl<T> fmt::Debug for Sends<'_, T> {
 
 impl Client {
     /// Submits the operations in order, and returns their results in the same order.
-    pub(super) async fn store_all(&self, ops: impl Iterator<Item = Result<Op, Error>>) -> Vec<Result<Stored, Error>> {
-        let Some(spans) = &self.spans else { return self.store_in_order(ops).await };
+    pub(super) async fn store_all(
+        &self,
+        ops: impl Iterator<Item = Result<Op, Error>>,
+        is_channel: bool,
+    ) -> Vec<Result<Stored, Error>> {
+        let per_broker = if is_channel { STREAM_PER_BROKER } else { BULK_PER_BROKER };
+        let Some(spans) = &self.spans else { return self.store_in_order(ops, per_broker).await };
         let mut span = BatchSpan::new(spans);
         let traced = |mut op: Result<Op, Error>| {
             op.iter_mut().for_each(|op| span.add(op));
             op
         };
-        let results = self.store_in_order(ops.map(traced)).await;
+        let results = self.store_in_order(ops.map(traced), per_broker).await;
         span.finish(&results);
         results
     }
 
-    async fn store_in_order(&self, ops: impl Iterator<Item = Result<Op, Error>>) -> Vec<Result<Stored, Error>> {
-        let (mut ops, mut window, mut results) =
-            (ops.enumerate().fuse(), Window::new(self, BULK_PER_BROKER), Vec::new());
+    async fn store_in_order(
+        &self,
+        ops: impl Iterator<Item = Result<Op, Error>>,
+        per_broker: usize,
+    ) -> Vec<Result<Stored, Error>> {
+        let (mut ops, mut window, mut results) = (ops.enumerate().fuse(), Window::new(self, per_broker), Vec::new());
         let mut delays_close = None;
         let mut poll_next = |cx: &mut Context<'_>| {
             let next = window.poll_next(cx, |_| Poll::Ready(ops.next()));

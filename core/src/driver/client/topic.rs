@@ -274,7 +274,7 @@ impl Topic {
         I::Item: Into<Message>,
     {
         let ops = messages.into_iter().map(|message| self.request(message.into()).map(Op::Send));
-        self.client.store_all(ops).await
+        self.client.store_all(ops, self.spec.as_ref().is_ok_and(|spec| spec.keeps().is_some())).await
     }
 
     /// Sends a stream of messages in order, and returns each result as soon as it is known.

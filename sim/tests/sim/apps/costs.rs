@@ -205,7 +205,7 @@ fn a_pool_costs_little_more_than_separate_handlers() {
     let (cost, two) = backlog(apps(), worker, (2, 10_000), |group, pool, at| group.pool(pool, 9 - 8 * at).unwrap());
     assert_at_most("a pool of 2 topics", cost, 0.15);
     let (cost, fifty) = backlog(apps(), worker, (50, 800), |group, pool, _| group.pool(pool, 1).unwrap());
-    assert_at_most("a pool of 50 topics", cost, 0.7);
+    assert_at_most("a pool of 50 topics", cost, 0.6);
     let (cost, _) = backlog(apps(), (1, SECOND / 1_000), (50, 2_000), |group, pool, _| group.pool(pool, 1).unwrap());
     assert_at_most("a pool of 50 topics, 1 ms", cost, 0.2);
     println!("jobs a second: {alone:.0} without a pool, {two:.0} with 2 topics, {fifty:.0} with 50");

@@ -1,6 +1,6 @@
 //! The selected results in `README.md` and `docs/performance.md`.
 
-use self::Source::{Memory, P50, P99, Rate, Row, Widest};
+use self::Source::{Memory, Narrow, P50, P99, Rate, Row, Widest};
 use super::full::row;
 use super::saved::{Saved, Suite};
 use super::table;
@@ -13,8 +13,10 @@ use crate::fleet::figure::{Figure, Unit, thousands};
 enum Source {
     /// The name of a row, and an index among its results.
     Row(&'static str, usize),
-    /// A workload, the cores and the contender, against the first contender of that workload.
-    Rate(&'static str, &'static str, &'static str),
+    /// Flota's rate in a workload on these cores, against the first contender of that workload.
+    Rate(&'static str, &'static str),
+    /// Flota's rate in a workload against raw, each with 64 messages in flight.
+    Narrow(&'static str),
     /// Flota's median latency in a workload, against a contender.
     P50(&'static str, &'static str),
     /// Flota's 99th percentile against raw, at the load with the highest ratio.
@@ -53,14 +55,14 @@ const PYTHON_TOOLS: Tools = &[
 ];
 
 const ONE_BROKER: &[Pick] = &[
-    ("Send / raw", "e2e", Rate("send, 64 B", "own", "flota")),
-    ("Send, 64 in flight / raw", "e2e", Rate("send, 64 B", "own", "flota-64")),
-    ("Send, client and server on one core / raw", "e2e", Rate("send, 64 B", "one", "flota")),
-    ("Consume and acknowledge / raw", "e2e", Rate("consume, 64 B", "own", "flota")),
-    ("Send and consume at once / raw", "e2e", Rate("send + consume, 64 B", "own", "flota")),
-    ("Send and consume, 64 in flight / raw", "e2e", Rate("send + consume, 64 B", "own", "flota-64")),
-    ("Broadcast to 10 subscribers / raw", "e2e", Rate("broadcast, 64 B", "own", "flota")),
-    ("Calls, 32 callers / raw", "e2e", Rate("call, 64 B, 32 callers", "own", "flota")),
+    ("Send / raw", "e2e", Rate("send, 64 B", "own")),
+    ("Send, 64 in flight / raw", "e2e", Narrow("send, 64 B")),
+    ("Send, client and server on one core / raw", "e2e", Rate("send, 64 B", "one")),
+    ("Consume and acknowledge / raw", "e2e", Rate("consume, 64 B", "own")),
+    ("Send and consume at once / raw", "e2e", Rate("send + consume, 64 B", "own")),
+    ("Send and consume, 64 in flight / raw", "e2e", Narrow("send + consume, 64 B")),
+    ("Broadcast to 10 subscribers / raw", "e2e", Rate("broadcast, 64 B", "own")),
+    ("Calls, 32 callers / raw", "e2e", Rate("call, 64 B, 32 callers", "own")),
     ("Median time of a single call / raw", "e2e", P50("call, 64 B, 1 caller", "raw")),
     ("Median latency at 1,000/s / raw", "e2e", P50("latency, 64 B, 1000/s", "raw")),
     ("Median latency at 1,000/s / `@imqueue/core`", "peers", P50("latency, 64 B, 1000/s", "imqueue")),
@@ -71,9 +73,9 @@ const ONE_BROKER: &[Pick] = &[
 ];
 
 const NATS: &[Pick] = &[
-    ("Sends, 64 B, 256 at once / NATS", "nats", Rate("send, 64 B, file", "own", "flota")),
-    ("Sends, 256 at once / NATS", "nats", Rate("send, 1 KiB, file", "own", "flota")),
-    ("Jobs, 64 B, concurrency 256 / NATS", "nats", Rate("consume, 64 B, file", "own", "flota")),
+    ("Sends, 64 B, 256 at once / NATS", "nats", Rate("send, 64 B, file", "own")),
+    ("Sends, 256 at once / NATS", "nats", Rate("send, 1 KiB, file", "own")),
+    ("Jobs, 64 B, concurrency 256 / NATS", "nats", Rate("consume, 64 B, file", "own")),
 ];
 
 const FLEETS: &[Pick] = &[
@@ -216,9 +218,13 @@ impl Source {
         };
         match self {
             Row(name, index) => suite.figures.iter().filter(|figure| figure.row == name).nth(index).cloned(),
-            Rate(workload, cores, who) => {
-                let ours = score(workload, cores, who)?;
+            Rate(workload, cores) => {
+                let ours = score(workload, cores, "flota")?;
                 Some(figure(Unit::PerSecond, ours.per_second, ours.per_second / ours.ratio))
+            }
+            Narrow(workload) => {
+                let (ours, raw) = (score(workload, "own", "flota-64")?, score(workload, "own", "raw-64")?);
+                Some(figure(Unit::PerSecond, ours.per_second, ours.per_second * raw.ratio / ours.ratio))
             }
             P50(workload, other) => {
                 let value = score(workload, "own", "flota")?.latency[0];

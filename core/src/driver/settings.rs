@@ -146,7 +146,7 @@ impl Controlled {
 ///
 /// A member with fast handlers starts its messages in *bursts*, because a broker reads and acknowledges one topic per command.
 /// A burst has at most 128 messages, and at most as many as all slots finish in 20 ms. It shrinks in proportion if a higher
-/// weight waits, and ends at once in a strict pool. The member fetches one burst ahead.
+/// weight waits, and ends at once in a strict pool. Whenever only its share is left, the member fetches a further burst.
 ///
 /// A loop over [`Subscription`](crate::driver::Subscription)s must take jobs from every member whenever it holds fewer than
 /// the pool has slots.

@@ -78,8 +78,8 @@ pub(super) struct Plan {
     pub(super) fates: Vec<Fate>,
     /// How many messages to fetch beyond those that run or have reserved.
     pub(super) ahead: usize,
-    /// The subscription has no limit and fast handlers, so its messages probably wait only for a moment.
-    pub(super) is_flowing: bool,
+    /// How many more to fetch once only those are left, so that one read and one change of counts serve many messages.
+    pub(super) burst: usize,
     /// A further message would have to wait for a limit.
     pub(super) is_closed: bool,
     /// That limit is reached.
@@ -216,7 +216,7 @@ impl Admission {
         let ahead = if status.was_refused { member.ahead.div_ceil(2) } else { member.ahead.saturating_add(started) };
         member.ahead = ahead.min(member.most_ahead);
         plan.ahead = self.pools.iter().filter_map(|slots| slots.ahead(sub)).fold(member.ahead, usize::min);
-        plan.is_flowing = member.bounds.is_empty() && self.pools.iter().any(|slots| slots.is_fast(sub));
+        plan.burst = self.pools.iter().map(|slots| slots.burst(sub)).sum::<usize>().min(member.ahead - plan.ahead);
         (plan.is_closed, plan.is_throttled, plan.is_slow) = (status.is_closed, status.is_reached, status.is_slow);
     }
 

@@ -70,10 +70,6 @@ pub(super) struct Gate {
     /// Whether the last message had waited on its broker, and until when more are therefore expected.
     has_backlog: bool,
     expects_more_until: Mono,
-    /// What the last plan said: new messages will probably start in a moment.
-    is_flowing: bool,
-    /// When the first message that is treated as prefetched must be uncounted.
-    uncount_at: Option<Mono>,
     /// The application's prefetch settings, and those that the engine has.
     prefetch: Prefetch,
     applied_prefetch: Prefetch,
@@ -105,8 +101,6 @@ impl Gate {
             review_at: None,
             has_backlog: false,
             expects_more_until: Mono(0),
-            is_flowing: false,
-            uncount_at: None,
             prefetch,
             applied_prefetch: prefetch,
             has_waits: false,
@@ -145,10 +139,7 @@ impl Gate {
         self.has_backlog = engine.had_waited(delivery.delivery);
         self.missing_tenant.on_delivery(delivery.entry(), |per| per.value(&delivery).is_empty(), now);
         let has_expired = self.source.settings.track.is_some() && engine.has_expired(&delivery, now);
-        let mut message = self.queued.on_delivery(delivery, needs, now);
-        if self.is_flowing && message.can_spare_attempt(&self.source.spec) {
-            message.treat_as_prefetched(now);
-        }
+        let message = self.queued.on_delivery(delivery, needs, now);
         if has_expired { self.expired.push(message) } else { self.waiting.push_back(message) }
     }
 
@@ -354,32 +345,9 @@ impl Gate {
         }
         let is_closed = plan.is_slow || plan.is_closed || has_pool || self.is_closed(io);
         let mut queued = self.queued.review(self.source.sub, is_closed, io);
-        self.is_flowing = plan.is_flowing;
-        self.count_burst(io);
-        self.uncount_prefetched(io);
         let waiting = self.waiting.iter_mut().skip(if plan.is_slow { 0 } else { self.reserved });
-        let counted = waiting.chain(&mut queued).filter(|of| of.is_counted() && of.prefetched_until().is_none());
+        let counted = waiting.chain(&mut queued).filter(|message| message.is_counted());
         is_closed && set_counted(counted, false, &self.source, || Tag::None, io) > 0
-    }
-
-    /// Counts the rest of a burst with its first message, so that their starts need no round trip.
-    fn count_burst(&mut self, io: &mut Io<'_>) {
-        if self.is_flowing && !self.cleared.iter().all(Waiting::is_counted) {
-            let spec = &self.source.spec;
-            let mut rest: Vec<_> =
-                self.waiting.iter_mut().filter(|of| !of.is_counted() && of.can_spare_attempt(spec)).collect();
-            set_counted(rest.iter_mut().map(|message| &mut **message), true, &self.source, || Tag::None, io);
-            rest.into_iter().for_each(|message| message.treat_as_prefetched(io.now.mono));
-        }
-    }
-
-    /// Uncounts all messages that are treated as prefetched, once the first of them has waited too long.
-    fn uncount_prefetched(&mut self, io: &mut Io<'_>) {
-        self.uncount_at = self.waiting.iter().filter_map(Waiting::prefetched_until).min();
-        if self.uncount_at.take_if(|at| *at <= io.now.mono).is_some() {
-            let prefetched = self.waiting.iter_mut().filter(|message| message.prefetched_until().is_some());
-            set_counted(prefetched, false, &self.source, || Tag::None, io);
-        }
     }
 
     /// The last part: checks the cleared messages, and updates the prefetch. Returns whether messages are left to offer.
@@ -403,7 +371,8 @@ impl Gate {
         let is_holding = self.waiting.len() + self.checks.len() > 0 || self.has_waits;
         self.source.signals.set_holding(is_holding || io.now.mono < self.snoozed_until);
         self.report_missing_tenant(self.has_waits || (self.has_backlog && self.running() > 0), io.now.mono, io);
-        self.update_prefetch(self.running() + self.reserved, plan.ahead, io);
+        let burst = if self.waiting.len() - self.reserved <= plan.ahead { plan.burst } else { 0 };
+        self.update_prefetch(self.running() + self.reserved, plan.ahead + burst, io);
         self.waiting.len() > self.reserved
     }
 
@@ -429,7 +398,6 @@ impl Gate {
             Some(self.expects_more_until),
             Some(self.snoozed_until),
             self.review_at,
-            self.uncount_at,
             self.screen.as_ref().and_then(Screen::deadline),
             self.admitted.deadline(),
             self.presence.deadline(),

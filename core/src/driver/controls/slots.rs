@@ -173,20 +173,20 @@ impl Slots {
     /// How many messages a member of a pool should fetch beyond those that have a slot.
     pub(super) fn ahead(&self, sub: SubId) -> Option<usize> {
         let pool = self.pool.as_ref()?;
-        let member = self.member(sub)?;
-        let weight = u64::from(member.weight);
+        let weight = u64::from(self.member(sub)?.weight);
         let weights = self.members.iter().map(|member| u64::from(member.weight));
         let share = match pool.is_strict() {
             true if weights.clone().min() == Some(weight) => 1,
             true => pool.size() as usize,
             false => (u64::from(pool.size()) * weight).div_ceil(weights.sum()) as usize,
         };
-        let highest = self.active().map(|member| u64::from(member.weight)).fold(weight, u64::max);
-        Some(self.free + share.max((member.burst * weight / highest) as usize))
+        Some(self.free + share)
     }
 
-    /// Whether a member's handlers are so fast that it starts its messages in bursts.
-    pub(super) fn is_fast(&self, sub: SubId) -> bool {
-        self.member(sub).is_some_and(|member| member.burst > 1)
+    /// How many messages follow the first in a burst of `sub`, while all active members have messages. Zero for slow handlers.
+    pub(super) fn burst(&self, sub: SubId) -> usize {
+        let Some(member) = self.member(sub) else { return 0 };
+        let highest = self.active().map(|member| member.weight).fold(member.weight, u32::max);
+        ((member.burst - 1) * u64::from(member.weight) / u64::from(highest)) as usize
     }
 }

@@ -3,14 +3,9 @@
 //! A broker counts a delivery when a consumer fetches the message. While the message waits, the consumer lowers that count
 //! by one, so that a crash uses no attempt. It restores the count before a handler starts. With a limit per tenant,
 //! messages arrive uncounted.
-//!
-//! Both changes cost more than a fast job. So a pool with fast handlers treats a message as prefetched, and leaves it
-//! counted, for [`PREFETCHED_FOR`] after its fetch and after the start of its [burst](super::slots). It does not if losing one
-//! attempt would leave the message without a retry, or if the message has been in a crash.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::GateSource;
 use super::admission::{Grants, Needs};
@@ -19,7 +14,6 @@ use super::script::word;
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};
 use crate::key;
-use crate::op::Sub;
 use crate::output::Delivery;
 use crate::script::Lua;
 use crate::time::Mono;
@@ -27,7 +21,6 @@ use crate::topic::expires;
 
 /// The most entries in one script.
 const BATCH: usize = 128;
-const PREFETCHED_FOR: Duration = Duration::from_millis(100);
 
 pub(super) struct Waiting {
     pub(super) delivery: Delivery,
@@ -37,31 +30,16 @@ pub(super) struct Waiting {
     /// Empty until the admission starts the message.
     pub(super) grants: Grants,
     is_counted: bool,
-    /// The message may stay counted until this time.
-    prefetched_until: Option<Mono>,
 }
 
 impl Waiting {
     fn new(delivery: Delivery, needs: Needs, is_counted: bool, since: Mono) -> Self {
         let can_expire = delivery.field(expires::FIELD.as_bytes()).is_some();
-        Self { delivery, since, can_expire, needs, grants: Grants::default(), is_counted, prefetched_until: None }
+        Self { delivery, since, can_expire, needs, grants: Grants::default(), is_counted }
     }
 
     pub(super) fn is_counted(&self) -> bool {
         self.is_counted
-    }
-
-    pub(super) fn can_spare_attempt(&self, spec: &Sub) -> bool {
-        self.delivery.deliveries == 1 && !spec.is_last_attempt(self.delivery.attempt.saturating_add(1))
-    }
-
-    /// Lets a counted message stay counted, because it will probably start in a moment.
-    pub(super) fn treat_as_prefetched(&mut self, now: Mono) {
-        self.prefetched_until = self.is_counted.then_some(now + PREFETCHED_FOR);
-    }
-
-    pub(super) fn prefetched_until(&self) -> Option<Mono> {
-        self.prefetched_until
     }
 }
 
@@ -111,7 +89,7 @@ pub(super) fn set_counted<'a>(
 ) -> usize {
     let mut by_stream: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for message in messages {
-        (message.is_counted, message.prefetched_until) = (is_counted, None);
+        message.is_counted = is_counted;
         let Delivery { broker, partition, retry, deliveries, .. } = message.delivery;
         let count = deliveries.saturating_sub((!is_counted).into());
         by_stream.entry((broker, partition, retry)).or_default().push((message.delivery.entry(), count));

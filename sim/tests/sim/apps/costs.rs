@@ -150,7 +150,7 @@ fn an_idle_worker_is_on_time_for_delays_and_notices_a_pause() {
 /// The commands per job and the jobs per second, while `workers` handle a backlog of `jobs` in each topic.
 fn backlog(
     apps: Apps,
-    (workers, takes): (u32, Duration),
+    (workers, takes): (u32, fn(&Env) -> Duration),
     (topics, jobs): (u32, u32),
     settings: impl Fn(Group, &Pool, u32) -> Group + Copy + Send + 'static,
 ) -> (f64, f64) {
@@ -158,7 +158,7 @@ fn backlog(
     let (counted, figures) = (handled.clone(), result.clone());
     let worker = async move |client: Client, env: Env| {
         let handle = |_: Job| async {
-            sleep(takes).await;
+            sleep(takes(&env)).await;
             counted.fetch_add(1, Relaxed);
         };
         let pool = Pool::weighted(32);
@@ -199,15 +199,21 @@ fn backlog(
 
 #[test]
 fn a_pool_costs_little_more_than_separate_handlers() {
-    let (apps, worker) = (|| Apps::new(1), (1, SECOND / 100));
+    let apps = || Apps::new(1);
+    let worker: (_, fn(&Env) -> _) = (1, |_| SECOND / 100);
     let (cost, alone) = backlog(apps(), worker, (1, 20_000), |group, _, _| group.concurrency(32));
     assert_at_most("no pool", cost, 0.15);
     let (cost, two) = backlog(apps(), worker, (2, 10_000), |group, pool, at| group.pool(pool, 9 - 8 * at).unwrap());
-    assert_at_most("a pool of 2 topics", cost, 0.15);
+    assert_at_most("a pool of 2 topics", cost, 0.8);
     let (cost, fifty) = backlog(apps(), worker, (50, 800), |group, pool, _| group.pool(pool, 1).unwrap());
-    assert_at_most("a pool of 50 topics", cost, 0.6);
-    let (cost, _) = backlog(apps(), (1, SECOND / 1_000), (50, 2_000), |group, pool, _| group.pool(pool, 1).unwrap());
-    assert_at_most("a pool of 50 topics, 1 ms", cost, 0.2);
+    assert_at_most("a pool of 50 topics", cost, 0.52);
+    let equal = |group: Group, pool: &Pool, _| group.pool(pool, 1).unwrap();
+    let (cost, _) = backlog(apps(), (1, |_| SECOND / 1_000), (50, 2_000), equal);
+    assert_at_most("a pool of 50 topics, 1 ms", cost, 0.32);
+    let uneven: (_, fn(&Env) -> _) = (1, |env| Duration::from_millis(env.random() % 21));
+    let (cost, _) = backlog(apps(), uneven, (1, 20_000), |group, _, _| group.concurrency(32));
+    assert_at_most("no pool, uneven jobs", cost, 0.65);
+    assert_at_most("a pool of 2 topics, uneven jobs", backlog(apps(), uneven, (2, 10_000), equal).0, 1.8);
     println!("jobs a second: {alone:.0} without a pool, {two:.0} with 2 topics, {fifty:.0} with 50");
     assert!(two.min(fifty) >= 0.8 * alone);
 }
@@ -215,6 +221,6 @@ fn a_pool_costs_little_more_than_separate_handlers() {
 #[test]
 fn a_message_of_a_crowds_backlog_costs_a_read_and_an_acknowledgement() {
     let (cost, _) =
-        backlog(Apps::new(1).brokers(2), (40, SECOND / 50), (1, 20_000), |group, _, _| group.concurrency(1));
+        backlog(Apps::new(1).brokers(2), (40, |_| SECOND / 50), (1, 20_000), |group, _, _| group.concurrency(1));
     assert_at_most("a crowd's backlog", cost, 2.1);
 }

@@ -124,8 +124,8 @@ fn a_message_that_waits_for_a_slot_uses_no_attempt_and_no_timeout() {
     });
 }
 
-/// Fast jobs flow until `stuck` takes the only slot. The worker then crashes after `wait`. Returns the other jobs that lost an attempt.
-fn charged_by_a_crash(max_deliveries: u32, wait: Duration) -> usize {
+/// Fast jobs flow until job 200 takes the only slot. The worker then crashes after `wait`. Returns the other jobs that lost an attempt.
+fn charged_by_a_crash(wait: Duration) -> usize {
     let starts = Starts::new();
     let seen = starts.clone();
     let worker = async move |client: Client, env: Env| -> HandlerResult {
@@ -139,7 +139,7 @@ fn charged_by_a_crash(max_deliveries: u32, wait: Duration) -> usize {
                 sleep(SECOND).await;
             }
         };
-        let group = client.topic("t").group("g").max_deliveries(max_deliveries).pool(&Pool::weighted(1), 1)?;
+        let group = client.topic("t").group("g").pool(&Pool::weighted(1), 1)?;
         Ok(group.run(&handle).await?)
     };
     let apps = Apps::new(1).service("worker", 1, worker).test(async move |client, env| {
@@ -153,8 +153,8 @@ fn charged_by_a_crash(max_deliveries: u32, wait: Duration) -> usize {
 }
 
 #[test]
-fn a_message_among_fast_jobs_counts_as_prefetched_only_briefly_and_if_it_can_spare_an_attempt() {
-    assert!(charged_by_a_crash(5, SECOND / 50) > 0);
-    assert_eq!(charged_by_a_crash(5, SECOND / 8), 0);
-    assert_eq!(charged_by_a_crash(2, SECOND / 50), 0);
+fn a_message_that_waits_among_fast_jobs_uses_no_attempt_when_its_worker_crashes() {
+    for wait in [Duration::ZERO, SECOND / 50, SECOND / 8] {
+        assert_eq!(charged_by_a_crash(wait), 0, "after {wait:?}");
+    }
 }

@@ -229,7 +229,12 @@ impl Draft {
                 1 => Trouble::ServiceCrash { service, machine: false },
                 _ => continue,
             };
-            self.fault(failover.at_ms + rng.between(200, 1_000), rng.between(200, 1_000), what);
+            let end_ms = failover.at_ms + rng.between(200, 1_000);
+            self.fault(end_ms, rng.between(200, 1_000), what);
+            for topic in [0, 0, 0, 0, 1, 1, 2, 2] {
+                let (at_ms, key) = (rng.between(failover.at_ms, end_ms), (topic > 0).then_some(service as u8));
+                self.plan.work.push(Work { at_ms, service, topic, key, bytes: 20, ..Work::default() });
+            }
         }
     }
 

@@ -76,7 +76,7 @@ use crate::machine::producer::Producer;
 use crate::machine::stalls::Stalls;
 use crate::mutant::Mutant;
 use crate::namespace::Namespace;
-use crate::op::{Listen, Op, RejectReason, Rejected, Stale, Sub, Verdict};
+use crate::op::{Listen, Op, RejectReason, Rejected, Stale, Start, Sub, Verdict};
 use crate::options::{KeySource, Options};
 #[cfg(doc)]
 use crate::output::Event;
@@ -380,8 +380,9 @@ impl Engine {
     /// Returns the reason and the subscription if the engine cannot accept it.
     pub fn subscribe(&mut self, now: Now, sub: Sub) -> Result<SubId, Rejected<Sub>> {
         self.with(now, |engine, _| {
+            let confirmed = (sub.start == Start::Now).then(|| engine.producer.confirmed(&sub.topic));
             let (consumers, mut cx) = engine.lend_consumers();
-            consumers.subscribe(sub, &mut cx)
+            consumers.subscribe(sub, confirmed.unwrap_or_default(), &mut cx)
         })
     }
 

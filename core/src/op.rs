@@ -460,7 +460,8 @@ pub enum Start {
     /// After the newest message, so the group receives only messages sent from now on.
     ///
     /// The client estimates the broker's clock and errs on the early side, so the group can also receive the messages of the
-    /// last few milliseconds, or of the last second on a broker that was not connected yet.
+    /// last few milliseconds, or of the last second on a broker that was not connected yet. In a topic with one partition, it
+    /// receives none that a connected broker had confirmed to the same client.
     Now,
 }
 

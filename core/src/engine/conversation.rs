@@ -303,6 +303,7 @@ conversations! {
     shutdown_with_work
     silent_connections
     slow_upload
+    start_after_own_sends
     stop_after_grace
     stop_overdue
     snooze

@@ -55,7 +55,7 @@ mod trim;
 mod wake;
 mod watch;
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use core::time::Duration;
 
@@ -105,6 +105,8 @@ struct Consumer {
     retention: VersionedRetention,
     /// When the subscription was created. With `Start::Now`, a new group starts at this time.
     since: Mono,
+    /// With `Start::Now`, how far this client's own sends had been confirmed by then.
+    confirmed: BTreeMap<BrokerId, StreamId>,
     /// The consumer's name in the group. No other subscription ever has the same name.
     name: Arc<str>,
     readers: Readers,
@@ -222,7 +224,12 @@ impl Consumers {
         Self { subs, untried: BTreeSet::new(), jitter, name, subscriptions: 0 }
     }
 
-    pub(crate) fn subscribe(&mut self, spec: Sub, cx: &mut Cx<'_>) -> Result<SubId, Rejected<Sub>> {
+    pub(crate) fn subscribe(
+        &mut self,
+        spec: Sub,
+        confirmed: BTreeMap<BrokerId, StreamId>,
+        cx: &mut Cx<'_>,
+    ) -> Result<SubId, Rejected<Sub>> {
         let why = if spec.topic.keeps().is_some() {
             Some(RejectReason::GroupOnChannel)
         } else if !crate::name::is_name(&spec.group) {
@@ -248,7 +255,7 @@ impl Consumers {
         self.subscriptions += 1;
         let name = alloc::format!("{}.{}", self.name, self.subscriptions).into();
         let holder = self.holder_for_new();
-        let id = self.subs.insert_with(|id| Consumer { holder, ..Consumer::new(id, spec, name, cx) });
+        let id = self.subs.insert_with(|id| Consumer { holder, confirmed, ..Consumer::new(id, spec, name, cx) });
         let known = self.subs.contacts();
         let Some((consumer, deliveries)) = self.subs.split_mut(id) else { return Ok(id) };
         for (broker, contact) in known {
@@ -582,6 +589,7 @@ impl Consumer {
             retention: VersionedRetention::stated(spec.topic.retention()),
             spec,
             since: cx.now.mono,
+            confirmed: BTreeMap::new(),
             name,
             readers: Readers::default(),
             credit: Credit::default(),

@@ -16,6 +16,7 @@ use crate::reply::{ErrorClass, ErrorReply, Reply, StreamId, View};
 use crate::script::Script;
 use crate::time::Mono;
 use crate::topic::partitions::{Count, ENSURE_STREAMS, REGISTER_AGAIN, registrations};
+use crate::topic::stored::is_ahead;
 
 /// How long a reader backs off after an error reply that is not transient.
 const BACKOFF: Duration = Duration::from_secs(5);
@@ -113,9 +114,13 @@ impl Consumer {
             Start::Oldest | Start::Now => {
                 // The start is in this broker's clock. A broker that was discovered after the subscription began gets a
                 // margin, because a producer may have discovered it first.
-                let ms = reader.session.server_ms(self.since);
-                let margin = if cx.now.mono == self.since { 0 } else { 1_000 };
-                alloc::format!("{}-0", ms.saturating_sub(margin).max(0))
+                let is_prompt = cx.now.mono == self.since;
+                let ms = reader.session.server_ms(self.since).saturating_sub(if is_prompt { 0 } else { 1_000 });
+                let estimate = StreamId { ms: ms.try_into().unwrap_or(0), seq: 0 };
+                // The estimate is a little early. An id that is ahead of the clock would be late on other brokers.
+                let own = reader.broker.and_then(|broker| self.confirmed.get(&broker));
+                let own = own.filter(|id| is_prompt && !is_ahead(id.ms, estimate.ms));
+                alloc::format!("{}", own.map_or(estimate, |own| estimate.max(*own)))
             }
         };
         // Register all known groups. A group whose consumers are offline must exist on this broker before any entry is

@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use super::{Pending, Producer, Sending};
+use super::{Pending, Producer, Sending, To};
 use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect};
@@ -38,6 +38,9 @@ impl Producer {
                         cx.report(already_scheduled(sending.id).with_broker(self.at(broker)));
                     }
                     let (id, partition) = (sending.id, sending.partition);
+                    if let (To::Topic(topic), None) = (&sending.to, due) {
+                        self.note_confirmed(broker, *topic, entry);
+                    }
                     Ok(Outcome::Stored(Stored { id, broker, partition, entry, due }))
                 }
                 None => Err(match &sending.ambiguous {

@@ -20,9 +20,10 @@ use crate::id::{BrokerId, OpId, TopicId};
 use crate::key;
 use crate::op::PartitionsDiffer;
 use crate::output::{Event, Warning};
-use crate::reply::{Reply, View};
+use crate::reply::{Reply, StreamId, View};
 use crate::script::Script;
 use crate::time::Mono;
+use crate::topic::TopicSpec;
 use crate::topic::partitions::{Count, REGISTER_AGAIN, registrations};
 
 /// How long a registration permits sends (12 s). After that the producer may have missed a drain mark, so it waits for
@@ -47,6 +48,8 @@ pub(super) struct Registration {
     pub(super) placed: Vec<u32>,
     /// The end of the pause between the trims of a topic without a retention limit.
     pub(super) next_trim: Mono,
+    /// The entry of the last send that the broker has confirmed.
+    confirmed: StreamId,
 }
 
 /// A broker's partition count for a topic.
@@ -101,6 +104,23 @@ impl Producer {
         self.forget_replicated(broker);
         self.forget_primary(broker, cx);
         self.brokers.remove(broker);
+    }
+
+    pub(super) fn note_confirmed(&mut self, broker: BrokerId, topic: TopicId, entry: StreamId) {
+        if let Some(registration) = self.brokers.get_mut(broker).and_then(|of| of.registered.get_mut(&topic)) {
+            registration.confirmed = entry;
+        }
+    }
+
+    /// The entry of the last confirmed send to a topic, on each broker where it has one partition. The ids of several
+    /// partitions have no common order.
+    pub(crate) fn confirmed(&self, spec: &TopicSpec) -> BTreeMap<BrokerId, StreamId> {
+        let id = spec.partitions().first().and_then(|key| self.by_key.get(key));
+        let on_broker = |(broker, state): (BrokerId, &BrokerState)| {
+            let registration = state.registered.get(id?)?;
+            (registration.status == Some(PartitionStatus::Partitions(1))).then_some((broker, registration.confirmed))
+        };
+        self.brokers.iter().filter_map(on_broker).collect()
     }
 
     /// Requeues the messages that are parked for a broker that is no longer eligible for sends.

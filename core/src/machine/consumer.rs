@@ -196,6 +196,11 @@ enum Charge {
 }
 
 impl Held {
+    /// The entry's delivery count on the broker, depending on whether the present delivery `counts`.
+    fn counted_deliveries(&self, counts: bool) -> u32 {
+        self.deliveries.saturating_sub((!counts).into())
+    }
+
     /// Whether `verdict` leaves the message without a further attempt.
     fn is_exhausted_by(&self, verdict: &Verdict, spec: &Sub) -> bool {
         let uses_attempt = matches!(verdict, Verdict::Retry { .. } | Verdict::Release { started: true });

@@ -23,7 +23,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "cdebfb8d884e1942b217282f45a3f9d7fc2a4095", // Put
     "2c1234e39422010059dee230f18226ab89d1ab46", // Reap
     "b5ec40bfc0220ea3c679c9710f0aa2cac4764ed5", // Rejoin
-    "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53", // Release
+    "ed55e33b33e4f557d260e54f4a560b4020780945", // Release
     "fe9b58d8d3a725007d6a78b626d6119134aad6b4", // Renew
     "a139ce94b90fa5cde6bf70516cd1d90d34d0c98e", // Replay
     "883a05834e756c611a72a4470de36b9381221c33", // Retry

@@ -1,14 +1,14 @@
 -- Assigns pending entries to `@free`, and marks their stream in the turn record.
 -- KEYS: the stream, the group's owners, its turn record.
--- ARGV: group, consumer, partition, lease token or ''; for each entry its id and 1 if the delivery counts; the
--- stream's number.
+-- ARGV: group, consumer, partition, lease token or ''; for each entry its id and how many of its deliveries count;
+-- the stream's number.
 -- Reply: the number of entries released, or -1 if the lease is lost.
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[2], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return -1 end
 local n = 0
 for i = 5, #ARGV - 1, 2 do
   local p = redis.call('XPENDING', KEYS[1], ARGV[1], ARGV[i], ARGV[i], 1)[1]
   if p and p[2] == ARGV[2] then
-    redis.call('XCLAIM', KEYS[1], ARGV[1], '@free', 0, ARGV[i], 'RETRYCOUNT', ARGV[i + 1] == '1' and p[4] or math.max(0, p[4] - 1), 'JUSTID')
+    redis.call('XCLAIM', KEYS[1], ARGV[1], '@free', 0, ARGV[i], 'RETRYCOUNT', ARGV[i + 1], 'JUSTID')
     n = n + 1
   end
 end

@@ -233,13 +233,7 @@ impl Gate {
         for messages in self.checks.messages_mut() {
             released.extend(messages.extract_if(.., is_it));
         }
-        self.settle_released(released, io);
-    }
-
-    fn settle_released(&self, mut messages: Vec<Waiting>, io: &mut Io<'_>) {
-        // The release lowers the count itself.
-        set_counted(messages.iter_mut().filter(|message| !message.is_counted()), true, &self.source, || Tag::None, io);
-        for message in messages {
+        for message in released {
             let _ = io.engine.settle(io.now, message.delivery.delivery, UNSTARTED, false);
         }
     }

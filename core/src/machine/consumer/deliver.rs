@@ -76,7 +76,9 @@ impl Consumer {
                         self.accept(at, stream, &batch, index, deliveries, cx);
                     }
                 }
-                Ownership::Owned | Ownership::Draining => reader.outbox.release_undelivered(stream, entry),
+                Ownership::Owned | Ownership::Draining => {
+                    reader.outbox.release_undelivered(stream, entry, batch.deliveries(index));
+                }
             }
         }
         if expired > 0 {

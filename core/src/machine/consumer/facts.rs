@@ -42,7 +42,7 @@ impl Consumers {
     pub(crate) fn count_call(&self, delivery: DeliveryId, is_counted: bool) -> Option<Call> {
         let held = self.subs.deliveries().get(delivery)?;
         let consumer = self.subs.get(held.sub)?;
-        let eval = consumer.count_script(held, held.deliveries.saturating_sub((!is_counted).into()))?;
+        let eval = consumer.count_script(held, held.counted_deliveries(is_counted))?;
         Some(Call { broker: self.reader_of(delivery)?.broker?, command: Command::Eval(eval.into(), By::Text) })
     }
 

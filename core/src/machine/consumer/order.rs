@@ -266,7 +266,8 @@ impl Consumer {
             let Some(mut held) = deliveries.remove(id) else { continue };
             held.fenced |= lost;
             let was_retrying = held.location == Location::AwaitingRetry;
-            let verdict = Verdict::Release { started: held.started };
+            // A waiting retry already has the count of its next delivery.
+            let verdict = Verdict::Release { started: false };
             self.note_verdict(id, &verdict);
             self.settle(id, &held, verdict, false, cx);
             if was_retrying {

@@ -62,8 +62,8 @@ impl Outbox {
     }
 
     /// Queues the release of an entry that was fetched but never reached the application.
-    pub(super) fn release_undelivered(&mut self, stream: u16, id: StreamId) {
-        self.releases.push(stream, id, false);
+    pub(super) fn release_undelivered(&mut self, stream: u16, id: StreamId, deliveries: u32) {
+        self.releases.push(stream, id, deliveries.saturating_sub(1));
     }
 
     /// Whether the broker has confirmed every settlement.
@@ -203,7 +203,7 @@ impl Consumer {
                 outbox.dead_letters.push(Queued::new(held, confirm, DeadLetter::new(held, reason)));
             }
             Verdict::Release { started } => {
-                outbox.releases.push(stream, entry, started);
+                outbox.releases.push(stream, entry, held.counted_deliveries(started));
                 if let Some(delivery) = confirm {
                     cx.event(Event::Settled { delivery, result: Settled::Ok });
                 }

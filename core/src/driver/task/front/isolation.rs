@@ -103,10 +103,10 @@ impl Front {
         let subscriber = self.subscribers.get_mut(isolation.job.sub).filter(|of| !of.is_leaving());
         match (isolation.phase, subscriber.map(|of| of.handler_timeout())) {
             _ if !engine.is_in_flight(id) => self.end_isolation(engine, now),
-            (Phase::Waiting(_), timeout) if is_alone || is_due || timeout.is_none() => {
+            (Phase::Waiting(_), Some(_)) if is_alone || is_due => {
                 isolation.phase = engine.set_counted(now, id, true).map_or(Phase::Counted, Phase::Counting);
             }
-            (Phase::Counted, None) => self.release(engine, now, id),
+            (Phase::Waiting(_) | Phase::Counted, None) => self.release(engine, now, id),
             (Phase::Counted, Some(timeout)) => {
                 isolation.phase = Phase::Running(now.mono + timeout);
                 let job = isolation.job.clone();

@@ -27,8 +27,8 @@ pub(super) struct Releases {
 #[derive(Clone, Copy, Debug)]
 struct Release {
     id: StreamId,
-    /// A handler has started on the message, so the delivery counts towards the limit.
-    started: bool,
+    /// The deliveries that count towards the limit. The broker's own count may or may not include the last one.
+    deliveries: u32,
 }
 
 impl Releases {
@@ -36,9 +36,9 @@ impl Releases {
         self.queued.resize_with(streams, Vec::new);
     }
 
-    pub(super) fn push(&mut self, stream: u16, id: StreamId, started: bool) {
+    pub(super) fn push(&mut self, stream: u16, id: StreamId, deliveries: u32) {
         if let Some(entries) = self.queued.get_mut(stream as usize) {
-            entries.push(Release { id, started });
+            entries.push(Release { id, deliveries });
             self.queued_len += 1;
         }
     }
@@ -55,14 +55,14 @@ impl Releases {
 
     pub(super) fn requeue_sent(&mut self) {
         if let Some((stream, entries)) = self.sent.take() {
-            entries.into_iter().for_each(|entry| self.push(stream, entry.id, entry.started));
+            entries.into_iter().for_each(|entry| self.push(stream, entry.id, entry.deliveries));
         }
     }
 
     /// Moves the unsent entries of `other` to this queue.
     pub(super) fn append(&mut self, other: &mut Self) {
         for (entries, stream) in other.queued.iter_mut().zip(0u16..) {
-            entries.drain(..).for_each(|entry| self.push(stream, entry.id, entry.started));
+            entries.drain(..).for_each(|entry| self.push(stream, entry.id, entry.deliveries));
         }
         other.queued_len = 0;
     }
@@ -110,7 +110,7 @@ impl Consumer {
         ];
         for entry in &entries {
             args.push(entry.id.into());
-            args.push(if entry.started { "1" } else { "0" }.into());
+            args.push(entry.deliveries.into());
         }
         args.push(u32::from(stream).into());
         reader.outbox.releases.sent = Some((stream, entries));

@@ -46,8 +46,8 @@ pub(super) struct Retry {
     delay_ms: u64,
     /// When the delay ends, counted from the verdict.
     due: Mono,
-    /// Whether the delivery has used an attempt.
-    counts: bool,
+    /// The deliveries of the entry that have used an attempt.
+    deliveries: u32,
     /// The number of the attempt that the retry will be.
     attempt: u32,
     /// The start of the handler's error. Empty if the handler did not fail.
@@ -68,7 +68,7 @@ impl Retry {
         } else {
             reason
         };
-        Self { delay_ms, due, counts, attempt, reason }
+        Self { delay_ms, due, deliveries: held.counted_deliveries(counts), attempt, reason }
     }
 }
 
@@ -80,7 +80,7 @@ impl Outbox {
         }
         let now = cx.now.mono;
         for retry in self.retries.extract_unsent(|retry| retry.due <= now) {
-            self.releases.push(retry.stream, retry.id, retry.detail.counts);
+            self.releases.push(retry.stream, retry.id, retry.detail.deliveries);
         }
     }
 }

@@ -127,6 +127,11 @@ impl Engine {
         self.submit_with_settlements(now, self.consumers.count_call(delivery, is_counted)?)
     }
 
+    /// Makes a subscription fetch the last attempt after a crash uncounted. The caller must [count](Self::set_counted) it.
+    pub(crate) fn count_last_attempt_later(&mut self, sub: SubId) {
+        self.consumers.count_last_attempt_later(sub);
+    }
+
     /// Acknowledges a cancelled job. It does not count as handled, so a later send of its name is no duplicate.
     pub(crate) fn skip_cancelled(&mut self, now: Now, delivery: DeliveryId, confirm: bool) -> Result<(), Stale> {
         self.consumers.note_skipped(delivery, true);

@@ -114,6 +114,8 @@ struct Consumer {
     prefetch: Prefetcher,
     /// Claims skip the entries that have few attempts left; see [`Throttle`](crate::session::Throttle).
     leaves_last_retries: bool,
+    /// The last attempt after a crash arrives uncounted, and the driver counts it before the handler starts.
+    counts_last_attempt_later: bool,
     shortage: shortage::Shortage,
     /// `None` unless a backlog is being claimed.
     round: Option<claim::Round>,
@@ -600,6 +602,7 @@ impl Consumer {
             credit: Credit::default(),
             prefetch: Prefetcher::default(),
             leaves_last_retries: false,
+            counts_last_attempt_later: false,
             shortage: shortage::Shortage::default(),
             round: None,
             suspects: 0,

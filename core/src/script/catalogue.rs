@@ -46,7 +46,7 @@ catalogue! {
         CallRecover: "call_recover";
         CallTake: "call_take";
         Cancel: "cancel" uses run, ended;
-        Claim: "claim" uses fold, payload, foreign, clock, dead_letter, run, record, marks, padded;
+        Claim: "claim" uses fold, payload, foreign, clock, dead_letter, run, record, marks, padded, last_attempt;
         Dead: "dead" uses fold, payload, foreign, clock, dead_letter;
         Due: "due" uses namespace, memory;
         Ensure: "ensure" uses namespace, clock;
@@ -76,7 +76,7 @@ catalogue! {
         Waits: "waits";
         // Those of fair groups and of crowds.
         FreeHandled: "free_handled" uses namespace, memory, padded, payload, payload_trim;
-        TakeTurns: "take_turns" uses namespace, memory, fold, payload, json, tenant_queues, tenant_sort;
+        TakeTurns: "take_turns" uses namespace, memory, fold, payload, json, tenant_queues, tenant_sort, last_attempt;
         Turn: "turn" uses turn_record;
     }
     // The other scripts of the engine. Those of the handshake and of list recovery must not be reordered.

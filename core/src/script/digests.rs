@@ -7,7 +7,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "b6fa0f9ca844287ae2c38983ead849e73c1abeb9", // CallRecover
     "3dd098331d2a09c7f68f972d6e85f32aad01d75f", // CallTake
     "4da108c3bd8bb09399ca49208f2a37a7417edfe6", // Cancel
-    "32ae5a72b34265c308c453833b55a531d1f13d36", // Claim
+    "e421f1ace5d74f3385edbe9d459212ad711e172a", // Claim
     "0a16627dea851e822332eec4bcc83255c0da7836", // Dead
     "659ba0a6c086fd5dae6143511a85433274f81cd9", // Due
     "8d113ec776a767d281b3a8d2304610b9eb81e48d", // Ensure
@@ -36,7 +36,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "030a26814e2d8d1af3c81ae272cd57436415b4d1", // Trim
     "7eb5a3710af8d4fc31f5419e35e5f0d83a909666", // Waits
     "0f07cc1c7401b98f91eb41ccec0e134530401d35", // FreeHandled
-    "9c06f2f7a7ae2aeb52afed4f0d63d2a7ed156543", // TakeTurns
+    "66e86879e7b9957903c3788c803f362f3231f179", // TakeTurns
     "f569e5ec9fa3667fdac41e64ef2d7d18bd1c2fad", // Turn
     "7a42e89ebac209cc71b12894aa7a351725172a91", // CallCensus
     "dde236d86a8c69e7d6c425b1d1231c8be9ac81b8", // CheckScripts

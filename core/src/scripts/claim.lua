@@ -3,7 +3,8 @@
 -- ARGV: group, consumer, partition, lease token or ''; the consumer to claim from, '' for all, '@others' for all but
 -- '@waiting', or '@none' for entries without an owner; the least idle time in ms, cursor, page size, delivery limit;
 -- the deliveries that make an entry a suspect, the most suspects to return, 1 if no entry may be passed; then the ids
--- to skip, and 'attempt N' to skip the entries whose next attempt is N.
+-- to skip, and 'attempt N' to skip the entries whose next attempt is N. With 'uncounted', the caller counts the
+-- deliveries that lib/last_attempt.lua selects.
 -- A consumer that tracks jobs adds 'track LIFETIME CEILING', as for track.lua.
 -- Reply: {cursor, {{id, deliveries, fields}...}, {dead-lettered ids}, {trimmed ids}}, or {'fenced'}. If 'details' is
 -- among the ids, {{message id or '', attempts} for each dead letter} follows, and 1 if a suspect was left.
@@ -69,7 +70,8 @@ for i, p in ipairs(list) do
       if ordered then cursor = id; break end
     elseif not hand['attempt ' .. whole(had + before + 1)] then
       if had >= tonumber(ARGV[10]) then room = room - 1 end
-      redis.call('XCLAIM', KEYS[1], g, me, 0, id, 'RETRYCOUNT', from == me and n or n + 1, 'JUSTID')
+      local is_uncounted = is_counted_later(KEYS[1], f, had, hand.uncounted and tonumber(ARGV[9]))
+      redis.call('XCLAIM', KEYS[1], g, me, 0, id, 'RETRYCOUNT', is_uncounted and had or had + 1, 'JUSTID')
       got[#got + 1] = { id, had + 1, #e[2] > 500000 and fold(e[2]) or e[2] }
     end
   end

@@ -4,20 +4,23 @@
 -- the number of streams or 0 in an exclusive group; the most entries to take in all, and from one tenant; the streams
 -- to sort, after `!` if the call is only to end waits, and before `?` to get their positions;
 -- `STREAM ID DELIVERIES WAIT;` for each entry to put back, where its tenant waits for WAIT ms; then `+TENANT` to end a
--- wait, and `-TENANT` to take nothing from that tenant.
+-- wait, and `-TENANT` to take nothing from that tenant; last `=LIMIT` if the caller counts the deliveries that
+-- lib/last_attempt.lua selects.
 -- Reply: {ms until a tenant may have an entry to take or -1, 1 if the caller should sort on or 2 if memory is too full,
 -- entries found deleted, the last stream visited, how many tenants shared the turns, {stream, its last sorted id...}
 -- unless more can be taken now, {stream, {{id, deliveries, fields}...}...}}. With `!`, it is 0 if none of those
 -- tenants has a queue.
 local me, has_limits, is_exclusive = ARGV[3], ARGV[5] ~= '', ARGV[6] == '0'
 local most, each = tonumber(ARGV[7]), tonumber(ARGV[8])
+local limit = tonumber(string.match(ARGV[#ARGV], '^=(%d+)$') or '')
+local last_tenant = limit and #ARGV - 1 or #ARGV
 local function base_of(stream) return KEYS[1] .. (is_exclusive and string.format(':%d:', stream / 2) or ':all:') end
 
 local function resumes_a_queue()
   local asked = {}
   for number in string.gmatch(ARGV[9], '%d+') do
     local turns = base_of(number - number % 2) .. 'turns'
-    for i = 11, asked[turns] and 0 or #ARGV do
+    for i = 11, asked[turns] and 0 or last_tenant do
       if redis.call('ZSCORE', turns, queue_name(string.sub(ARGV[i], 2))) then return true end
     end
     asked[turns] = true
@@ -63,7 +66,7 @@ for number, id, deliveries, wait_ms in string.gmatch(ARGV[10], '(%d+) (%S+) (%d+
 end
 
 local skipped, skips = {}, 0
-for i = 11, #ARGV do
+for i = 11, last_tenant do
   local name = queue_name(string.sub(ARGV[i], 2))
   if string.sub(ARGV[i], 1, 1) == '-' then
     skipped[name], skips = true, skips + 1
@@ -104,6 +107,9 @@ local function claim(q, stream, id, passes_others)
   if entry then inline_payload(key, entry[2]) end
   spend(room, { entry or { id, {} } })
   if entry then
+    if not has_limits and is_counted_later(key, entry[2], deliveries, limit) then
+      redis.call('XCLAIM', key, GROUP, me, '0', id, 'RETRYCOUNT', deliveries, 'JUSTID')
+    end
     add_to_reply(stream, entry, deliveries)
     if passes_others then
       local args, ms = passing[stream] or {}, string.match(id, '^%d+')

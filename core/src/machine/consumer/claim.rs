@@ -353,6 +353,9 @@ impl Consumer {
             args.extend(self.ids_to_skip(at, &job, deliveries).into_iter().map(Arg::Id));
         }
         args.push("details".into());
+        if self.counts_last_attempt_later {
+            args.push("uncounted".into());
+        }
         if self.leaves_last_retries {
             args.extend(self.spec.last_retries().map(|attempt| Arg::Text(alloc::format!("attempt {attempt}").into())));
         }

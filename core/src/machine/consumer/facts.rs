@@ -46,6 +46,10 @@ impl Consumers {
         Some(Call { broker: self.reader_of(delivery)?.broker?, command: Command::Eval(eval.into(), By::Text) })
     }
 
+    pub(crate) fn count_last_attempt_later(&mut self, sub: SubId) {
+        self.subs.get_mut(sub).into_iter().for_each(|consumer| consumer.counts_last_attempt_later = true);
+    }
+
     pub(crate) fn is_paused(&self, sub: SubId) -> bool {
         self.subs.get(sub).is_some_and(|consumer| consumer.paused)
     }

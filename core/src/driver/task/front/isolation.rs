@@ -62,6 +62,13 @@ impl Isolation {
     }
 }
 
+/// Whether a subscription isolates its last attempts.
+pub(super) fn applies_to(engine: &Engine, sub: SubId) -> bool {
+    engine.spec(sub).is_some_and(|spec| spec.max_deliveries >= FROM_ATTEMPT)
+        && !engine.is_mutant(Mutant::SuspectsOverlap)
+        && !engine.is_mutant(Mutant::LastAttemptShared)
+}
+
 impl Front {
     /// Keeps a delivery that must run alone, or must wait for one that does. Returns any other.
     #[cold]
@@ -71,15 +78,14 @@ impl Front {
             isolation.deferred.push(delivery);
             return None;
         }
-        let is_at_risk = delivery.attempt >= FROM_ATTEMPT
+        let is_at_risk = applies_to(engine, delivery.sub)
             && engine.spec(delivery.sub).is_some_and(|spec| spec.is_last_attempt(delivery.attempt))
-            && engine.was_interrupted(delivery.delivery)
-            && !engine.is_mutant(Mutant::SuspectsOverlap)
-            && !engine.is_mutant(Mutant::LastAttemptShared);
+            && engine.was_interrupted(delivery.delivery);
         let Some((name, _)) = engine.job(delivery.delivery).filter(|_| is_at_risk) else { return Some(delivery) };
         let message = format!("{name} of {} may have crashed a worker, and has one attempt left", subscriber.source());
         let remedy = "this worker starts no other job until that attempt ends";
         self.reporter.report(&Diagnostic::warning("job_isolated", message).with_remedy(remedy));
+        // A large message arrives counted, and so does one that has returned to its ordering queue.
         engine.set_counted(now, delivery.delivery, false);
         let phase = Phase::Waiting(now.mono + PATIENCE);
         self.isolation = Some(Isolation { job: delivery, phase, deferred: Vec::new() }.into());

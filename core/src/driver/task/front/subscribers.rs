@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use super::Front;
 use super::closing::Closing;
+use super::{Front, isolation};
 use crate::driver::inbox::Ticket;
 use crate::driver::message::{Completion, Decision, Note, Queue, UNSTARTED};
 use crate::driver::settings::Controlled;
@@ -108,6 +108,9 @@ impl Front {
             Source::List(_) => Kind::List,
             Source::Service(_) => Kind::Service,
         };
+        if isolation::applies_to(engine, id) {
+            engine.count_last_attempt_later(id);
+        }
         self.troubles.add(engine, id, &source);
         let subscriber = Subscriber {
             source: name.into(),

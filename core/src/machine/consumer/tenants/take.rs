@@ -258,6 +258,9 @@ impl Consumer {
             words.extend(mem::take(&mut takes.resumed).iter().map(|tenant| Bytes::from([b"+", &tenant[..]].concat())));
             words.extend(skipped.iter().map(|tenant| Bytes::from([b"-", &tenant[..]].concat())));
         }
+        if most > 0 && self.counts_last_attempt_later {
+            words.push(format!("={}", self.spec.max_deliveries).into());
+        }
         takes.interrupted.clear();
         takes.outstanding = Some(most);
         self.credit.reserve(most);

@@ -1,7 +1,7 @@
 //! Single situations that the random plans do not reach.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, UNIX_EPOCH};
 
 use flota_core::driver::app::{
     Client, Group, HandlerResult, Job, Message, Order, Stopping, TrackedState, Verdict, Worker,
@@ -50,6 +50,64 @@ fn many_crashes(seed: u64) -> Apps {
 #[test]
 fn a_long_job_survives_any_number_of_jobs_that_crash() {
     check(seeds(), many_crashes).unwrap();
+}
+
+/// In this seed, another job crashes the worker just after that has fetched the last attempt.
+#[test]
+fn a_long_job_survives_a_crash_just_after_its_last_claim() {
+    many_crashes(950).run().unwrap();
+}
+
+/// Runs a job that crashes its worker, which is also killed at `kill_at`. Returns its attempts and when the last was fetched.
+fn crashing_job(seed: u64, kill_at: Option<Duration>) -> (Vec<String>, Duration) {
+    const OPTIONS: [fn(Group) -> Group; 4] = [
+        |group| group,
+        |group| group.order(Order::Key),
+        |group| group.fair_by_key().track(HOUR),
+        |group| group.dedupe(HOUR),
+    ];
+    let (attempts, fetched) = (Log::default(), Arc::new(OnceLock::new()));
+    let (log, isolated) = (attempts.clone(), Arc::clone(&fetched));
+    let worker = async move |client: Client, env: Env| {
+        let handler = async |job: Job| {
+            log.add(job.attempt());
+            if job.attempt() > 1 || !seed.is_multiple_of(3) {
+                env.kill("worker", 0, SECOND);
+                std::future::pending::<()>().await;
+            }
+            Err::<(), _>("refused")
+        };
+        let mut diagnostics = client.diagnostics();
+        let observe = async {
+            while diagnostics.next().await.unwrap().code() != "job_isolated" {}
+            isolated.get_or_init(|| env.now().duration_since(UNIX_EPOCH).unwrap());
+        };
+        let group = OPTIONS[seed as usize % 4](client.topic("t").group("g").max_deliveries(3));
+        tokio::join!(group.run(&handler), observe).0
+    };
+    let test = async move |client: Client, env: Env| {
+        client.topic("t").send("x").await?;
+        if let Some(at) = kill_at {
+            sleep((UNIX_EPOCH + at).duration_since(env.now())?).await;
+            env.kill("worker", 0, SECOND);
+        }
+        env.settle().await;
+        assert_eq!(env.dead_letters("t").len(), 1);
+        Ok(())
+    };
+    Apps::new(seed).service("worker", 1, worker).test(test).run().unwrap();
+    (attempts.lines(), *fetched.get().unwrap())
+}
+
+#[test]
+fn a_crash_during_the_fetch_of_a_last_attempt_does_not_use_it() {
+    for seed in seeds().take(100) {
+        let (_, fetched) = crashing_job(seed, None);
+        for early_ms in 1..=3 {
+            let (attempts, _) = crashing_job(seed, Some(fetched - Duration::from_millis(early_ms)));
+            assert_eq!(attempts, ["1", "2", "3"], "seed {seed}, {early_ms} ms early");
+        }
+    }
 }
 
 #[cfg(feature = "mutants")]

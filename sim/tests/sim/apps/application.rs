@@ -98,6 +98,12 @@ fn a_broken_worker_that_wins_every_read_buries_no_job() {
     application(84_000_499).run().unwrap();
 }
 
+/// In this seed, the broken worker gets a last attempt as its second job after a restart.
+#[test]
+fn a_broken_worker_that_has_just_started_buries_no_job() {
+    application(482).run().unwrap();
+}
+
 #[cfg(feature = "mutants")]
 mod mutants {
     use flota_core::mutant::Mutant;

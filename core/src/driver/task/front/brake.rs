@@ -2,6 +2,7 @@
 //!
 //! A worker is *broken* if it has a streak of failures, and another worker has recently succeeded. It pauses after each
 //! failure for as long as others keep succeeding, and it leaves the last retries to them. One success ends this.
+//! A restart erases the streak, so an untested worker also leaves them to one that has just succeeded.
 
 #[cfg(test)]
 mod tests;
@@ -83,6 +84,11 @@ impl Brake {
         self.streak >= if self.has_succeeded { STREAK } else { FIRST_STREAK }
     }
 
+    /// Whether the worker has too few results to tell if it works, as after a restart.
+    pub(super) fn is_untested(&self) -> bool {
+        !self.has_succeeded && !self.is_failing()
+    }
+
     /// The number of failures in a row, if it is unusual.
     pub(super) fn streak(&self) -> Option<u32> {
         (self.streak >= self.threshold()).then_some(self.streak)
@@ -110,6 +116,10 @@ impl Brake {
     /// Takes the time of the group's last success, or `None` if no other worker has had a recent one. `Mono(0)` stands for an
     /// unknown time. A success from before the streak counts only if the worker `has_peers` that can take single messages.
     pub(super) fn on_peer_success(&mut self, at: Option<Mono>, has_peers: bool, now: Mono) {
+        if self.is_untested() {
+            self.evidence = at.filter(|at| now < fresh_until(*at));
+            return;
+        }
         let is_current = |at: Mono| at > self.streak_began || now < fresh_until(at);
         self.evidence = at.filter(|at| (self.is_failing() && is_current(*at)) || (self.streak >= STREAK && has_peers));
     }

@@ -185,6 +185,16 @@ impl Front {
     }
 
     pub(super) fn deliver(&mut self, engine: &mut Engine, now: Now, delivery: Delivery) {
+        if delivery.attempt == 1 {
+            self.admit(engine, now, delivery);
+        } else if let Some(delivery) = self.await_mark(engine, now, delivery) {
+            self.admit(engine, now, delivery);
+        }
+    }
+
+    /// Releases a delivery that this worker must not run, and passes on any other.
+    #[inline]
+    pub(super) fn admit(&mut self, engine: &mut Engine, now: Now, delivery: Delivery) {
         let takes = self.subscribers.get_mut(delivery.sub).is_some_and(|of| {
             !of.is_leaving() && (of.kind == Kind::OrderedTopic || !self.troubles.is_paused(delivery.sub))
         });

@@ -49,6 +49,8 @@ struct Trouble {
     retried: RetriedKeys,
     mark: SuccessMark,
     mark_key: Key,
+    /// Last attempts that wait for the outstanding request for the mark.
+    last_attempts: Vec<Delivery>,
     /// The throttle that the engine has.
     applied: Throttle,
     /// The last verdict was a pause. Any other shows that the handler runs, but only a success that it works.
@@ -96,6 +98,7 @@ impl Troubles {
             retried: RetriedKeys::None,
             mark: SuccessMark::default(),
             mark_key: source.success_key(),
+            last_attempts: Vec::new(),
             applied: Throttle::NONE,
             is_unable: false,
             has_released: false,
@@ -166,7 +169,7 @@ impl Trouble {
 
     fn on_mark_reply(&mut self, number: Option<i64>, engine: &mut Engine, sub: SubId, now: Now) {
         self.mark.on_reply(number, now.mono);
-        if !self.brake.is_failing() {
+        if !self.brake.is_failing() && !self.brake.is_untested() {
             return;
         }
         let has_peers = self.has_peers(engine, sub);
@@ -225,6 +228,26 @@ impl Front {
         if is_snoozed { Decision::Snooze(Duration::ZERO) } else { decision }
     }
 
+    /// Keeps a last attempt until an untested worker knows whether another has just succeeded. Returns any other delivery.
+    #[cold]
+    pub(super) fn await_mark(&mut self, engine: &mut Engine, now: Now, delivery: Delivery) -> Option<Delivery> {
+        let sub = delivery.sub;
+        let Some(trouble) = self.troubles.all.get_mut(&sub) else { return Some(delivery) };
+        let is_last = engine.spec(sub).is_some_and(|spec| spec.is_last_attempt(delivery.attempt));
+        // The size is 0 until the first claim scan.
+        let may_have_peers = !trouble.is_exclusive && engine.group_size(sub) != 1;
+        if !(is_last && may_have_peers && trouble.brake.is_untested() && self.troubles.slows_when_failing) {
+            return Some(delivery);
+        }
+        trouble.mark.watch(now.mono);
+        self.advance_trouble(engine, now, sub);
+        // No request is outstanding if the last reply is recent.
+        let is_asking = self.troubles.requests.values().any(|of| *of == sub);
+        let Some(trouble) = self.troubles.all.get_mut(&sub).filter(|_| is_asking) else { return Some(delivery) };
+        trouble.last_attempts.push(delivery);
+        None
+    }
+
     /// Whether this worker may be broken, and must release a message because it has few attempts left.
     #[cold]
     pub(super) fn leaves_to_others(&mut self, engine: &mut Engine, now: Now, delivery: &Delivery) -> bool {
@@ -256,7 +279,10 @@ impl Front {
         if let Some(trouble) = self.troubles.all.get_mut(&sub) {
             let number = if let Ok(Outcome::Reply(reply)) = result { reply.view().as_int() } else { None };
             trouble.on_mark_reply(number, engine, sub, now);
+            let mut last_attempts = mem::take(&mut trouble.last_attempts);
+            last_attempts.retain(|of| engine.is_in_flight(of.delivery));
             self.advance_trouble(engine, now, sub);
+            last_attempts.into_iter().for_each(|delivery| self.admit(engine, now, delivery));
         }
     }
 
@@ -314,8 +340,10 @@ impl Front {
 
     /// Forgets a subscription that is ending. Its request for a mark must not hold up the end of the client.
     pub(super) fn forget_trouble(&mut self, engine: &mut Engine, now: Now, sub: SubId) {
-        let waiting = self.troubles.all.remove(&sub).into_iter().flat_map(|trouble| trouble.waiting);
-        waiting.for_each(|ticket| self.completions.push(ticket, Completion::Resumed));
+        if let Some(Trouble { waiting, last_attempts, .. }) = self.troubles.all.remove(&sub) {
+            waiting.into_iter().for_each(|ticket| self.completions.push(ticket, Completion::Resumed));
+            last_attempts.iter().for_each(|of| self.release(engine, now, of.delivery));
+        }
         if let Some((op, _)) = self.troubles.requests.iter().find(|(_, of)| **of == sub) {
             // Stale means that it has just ended.
             let _ = engine.cancel(now, *op);

@@ -1,5 +1,6 @@
 //! Single situations that the random plans do not reach.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -108,6 +109,38 @@ fn a_crash_during_the_fetch_of_a_last_attempt_does_not_use_it() {
             assert_eq!(attempts, ["1", "2", "3"], "seed {seed}, {early_ms} ms early");
         }
     }
+}
+
+#[test]
+fn a_broken_worker_in_a_restart_loop_buries_no_job() {
+    let build = |seed: u64| {
+        let is_repaired = Arc::new(AtomicBool::new(false));
+        let repair = Arc::clone(&is_repaired);
+        let worker = async move |client: Client, env: Env| {
+            let handler = async |job: Job| {
+                if env.instance() == 0 && !is_repaired.load(Ordering::Relaxed) {
+                    env.stop("worker", 0, SECOND / 10);
+                    return Err("no database");
+                }
+                (job.body() == b"easy" || job.is_last_attempt()).then_some(()).ok_or("try again")
+            };
+            let group = client.topic("t").group("g").max_deliveries(3);
+            Worker::new().with(group.run(&handler)).run_until(env.stopping()).await?;
+            client.close(SECOND).await?;
+            HandlerResult::Ok(())
+        };
+        Apps::new(seed).service("worker", 2, worker).test(async move |client, env| {
+            for number in 0..100 {
+                client.topic("t").send(if number % 3 == 2 { "hard" } else { "easy" }).await?;
+                sleep(SECOND / 5).await;
+            }
+            repair.store(true, Ordering::Relaxed);
+            env.settle().await;
+            assert_eq!(env.dead_letters("t").len(), 0);
+            Ok(())
+        })
+    };
+    check(seeds(), build).unwrap();
 }
 
 #[cfg(feature = "mutants")]

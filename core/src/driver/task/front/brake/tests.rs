@@ -108,6 +108,19 @@ fn two_failures_protect_the_last_retries_only_before_the_first_success_and_on_cu
 }
 
 #[test]
+fn an_untested_worker_leaves_the_last_retries_only_while_the_evidence_is_fresh() {
+    let mut brake = Brake::new(LONGEST);
+    let throttles = [10_000, 11_199, 11_200].map(|ms| {
+        brake.on_peer_success(Some(at(10_000)), true, at(ms));
+        brake.throttle()
+    });
+    assert_eq!(
+        throttles,
+        [true, true, false].map(|leaves_last_retries| Throttle { leaves_last_retries, ..Throttle::NONE })
+    );
+}
+
+#[test]
 fn without_evidence_the_last_retries_are_offered_briefly_and_rarely() {
     let mut brake = failing();
     let throttles = [10_000, 11_199, 11_200, 19_999, 20_000].map(|ms| {

@@ -69,7 +69,7 @@ choose() {
     crowd)
       always='--rows topic-500,partitions-50,list-500,idle-60,p99,capped,cpu' short='--seconds 0.1 --max-workers 5' ;;
     controls)
-      always='--rows binding-2000,binding-permits,loose-4,fair-latency,fair-sort,fair-1,fair-4,tracked'
+      always='--rows binding-2000,binding-permits,loose-4,fair-latency,fair-sort,fair-1,fair-4,pool,tracked'
       full='--rounds 3' short='--rounds 1 --seconds 0.5 --workers 3' ;;
     http) program+=(--flota "$FLOTA_BIN") full='--rounds 7' short='--rounds 1 --seconds 0.2' ;;
     bootstrap) program+=(--flota "$FLOTA_BIN") always='--rows join,follow-64,send' ;;

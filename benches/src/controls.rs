@@ -1,8 +1,9 @@
-//! Benchmarks of the job controls: what a shared limit reaches and costs, fairness, and the speed of tracked jobs.
+//! Benchmarks of the job controls: what a shared limit reaches and costs, fairness, pools and the speed of tracked jobs.
 //!
 //! Each turn starts new servers, stores a backlog, and counts the jobs that the workers finish in a window. Every worker has
 //! its own client. The workers share one core and the servers another, as does BullMQ with its one server.
 
+mod pools;
 mod tenants;
 
 use std::sync::Arc;
@@ -46,6 +47,7 @@ pub(crate) struct Options {
 }
 
 const BROKERS: usize = 4;
+const BODY: bytes::Bytes = bytes::Bytes::from_static(&[b'x'; 64]);
 const JOB: Duration = Duration::from_millis(10);
 /// The jobs of BullMQ's turn.
 const BULLMQ_JOBS: u64 = 30_000;
@@ -62,6 +64,7 @@ const ROWS: &[Row<Bench>] = &[
     ("fair-1", |bench| bench.fair_throughput(1)),
     ("fair-4", |bench| bench.fair_throughput(4)),
     ("fair-memory", Bench::fair_memory),
+    ("pool", Bench::pool),
     ("tracked", Bench::tracked),
 ];
 
@@ -155,7 +158,7 @@ impl Bench {
         let servers = (0..BROKERS).map(|_| Server::start(self.server_core)).collect::<Outcome<Vec<_>>>()?;
         let ports: Vec<u16> = servers.iter().map(|server| server.port).collect();
         let message = |number: u64| {
-            let message = Message::new(bytes::Bytes::from_static(&[b'x'; 64]));
+            let message = Message::new(BODY);
             number
                 .checked_rem(tenants)
                 .into_iter()

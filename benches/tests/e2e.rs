@@ -27,7 +27,7 @@ fn every_row_is_measured_for_raw_redis_and_flota() {
 }
 
 #[test]
-fn controls_prints_a_ratio_for_each_limit() {
+fn controls_prints_a_ratio_for_each_limit_and_pool() {
     if !has_redis() {
         return;
     }
@@ -42,14 +42,14 @@ fn controls_prints_a_ratio_for_each_limit() {
             "--workers",
             "3",
             "--rows",
-            "binding-200,loose-1",
+            "binding-200,loose-1,pool",
         ])
         .output()
         .expect("the program starts");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
     let figures: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-    assert_eq!(figures.iter().filter(|figure| figure["met"].is_boolean()).count(), 4, "{text}");
+    assert_eq!(figures.iter().filter(|figure| figure["met"].is_boolean()).count(), 6, "{text}");
 }
 
 #[test]

@@ -22,7 +22,7 @@ from ._log import log
 from ._loops import is_task_exiting
 from ._native import Queue, on_fork
 from ._signals import SecondSignal
-from ._verdicts import Reject, explain, is_deliberate, verdict_of
+from ._verdicts import Reject, Unreadable, explain, is_deliberate, shorten, verdict_of
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -162,6 +162,9 @@ class Call:
 
     def _fail(self, error: BaseException) -> None:
         queue, token = self._dispatcher.queue, self._event[1]
+        if isinstance(error, Unreadable):
+            # The dispatcher logs it.
+            return queue.unreadable(token, shorten(str(error)))
         if error.__traceback__ and error.__traceback__.tb_next:
             BaseException.with_traceback(error, error.__traceback__.tb_next)
         verdict, (summary, details) = verdict_of(error), explain(error)

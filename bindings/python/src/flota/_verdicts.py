@@ -23,6 +23,13 @@ class Retry(Exception):
         self.after = to_seconds(after)
 
 
+class Unreadable(Exception):
+    """Reports a task that this worker cannot read, and that a newer one may. Its argument is the reason.
+
+    Only Flota raises it, before it calls the application's function. It does not count as another error's cause.
+    """
+
+
 def verdict_of(error: BaseException) -> Reject | Retry | None:
     return next((cause for cause in _causes(error) if isinstance(cause, (Reject, Retry))), None)
 
@@ -34,16 +41,16 @@ def is_deliberate(error: BaseException) -> bool:
 def explain(error: BaseException) -> tuple[str, str]:
     """Returns one line, and the details: the traceback, or the further lines of a deliberate verdict."""
     if is_deliberate(error):
-        line, _, details = _shorten(_name(error)).partition("\n")
+        line, _, details = shorten(_name(error)).partition("\n")
         return line, details
-    line = _shorten(" ".join(": ".join(map(_name, _causes(error)))[:MAX_SUMMARY].split()))
+    line = shorten(" ".join(": ".join(map(_name, _causes(error)))[:MAX_SUMMARY].split()))
     try:
-        return line, _shorten("".join(traceback.format_exception(error)))
+        return line, shorten("".join(traceback.format_exception(error)))
     except Exception:
-        return line, _shorten("".join(traceback.format_tb(error.__traceback__)))
+        return line, shorten("".join(traceback.format_tb(error.__traceback__)))
 
 
-def _shorten(text: str) -> str:
+def shorten(text: str) -> str:
     if len(text) > MAX_DETAILS:
         text = f"{text[: MAX_DETAILS // 2]}\n  ...\n{text[-MAX_DETAILS // 2 :]}"
     return text.strip().encode(errors="backslashreplace").decode()

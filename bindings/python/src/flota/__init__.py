@@ -1,12 +1,14 @@
-"""Work queues, broadcast and request-reply on a fleet of Redis or Valkey servers. Start with `connect`."""
+"""Tasks, work queues, broadcast and request-reply on a fleet of Redis or Valkey servers. Start with `connect`."""
 
 from . import _native, options
 from ._broadcast import Broadcast, Listener
 from ._errors import Aborted, Ambiguous, BulkError, CallFailed, FlotaError, InvalidInput, NotSent
 from ._fleet import CloseReport, Diagnostic, Fleet, Health, connect
 from ._group import Group, JobStatus, Pool
-from ._messages import Fence, Job, Published, Request, Stored
+from ._messages import Fence, Job, Published, Request, Stored, current_job
 from ._service import Service
+from ._task import Sent, Task
+from ._tasks import Tasks
 from ._topic import Recurring, Stream, Topic, unique_id
 from ._verdicts import Reject, Retry
 from ._worker import Worker
@@ -36,12 +38,16 @@ __all__ = [
     "Reject",
     "Request",
     "Retry",
+    "Sent",
     "Service",
     "Stored",
     "Stream",
+    "Task",
+    "Tasks",
     "Topic",
     "Worker",
     "connect",
+    "current_job",
     "options",
     "unique_id",
 ]

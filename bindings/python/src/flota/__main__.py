@@ -8,9 +8,9 @@ import sys
 from collections.abc import Callable
 from typing import Any, NoReturn
 
-from . import Worker, _supervisor
+from . import Task, Tasks, Worker, _supervisor
 
-_EXPECTED = "a flota.Worker, a handler, or a function without arguments that returns a Worker"
+_EXPECTED = "a set of tasks, a flota.Worker, a handler, or a function without arguments that returns a Worker"
 
 
 def _target(text: str) -> tuple[str, str]:
@@ -33,7 +33,7 @@ def _parser() -> argparse.ArgumentParser:
         "A second signal abandons them.",
         epilog="Exit status: 0 stopped cleanly, 2 usage error, 128+N ended by signal N, otherwise a failure.",
     )
-    parser.add_argument("target", metavar="MODULE:WORKER", type=_target, help=f"{_EXPECTED}, such as shop.jobs:worker")
+    parser.add_argument("target", metavar="MODULE:WORKER", type=_target, help=f"{_EXPECTED}, such as shop:tasks")
     parser.add_argument(
         "--processes",
         metavar="N",
@@ -73,8 +73,10 @@ def _load(module: str, name: str, fail: Callable[[str], NoReturn]) -> Worker:
 
     if isinstance(value, Worker):
         return value
-    if hasattr(value, "_flota_sources"):
+    if isinstance(value, Tasks) or hasattr(value, "_flota_sources"):
         return Worker(value)
+    if isinstance(value, Task):
+        fail(f"{module}:{name} is one task; name its set, the result of fleet.tasks()")
     if not _is_factory(value):
         fail(f"{module}:{name} has the type {type(value).__name__}; expected {_EXPECTED}")
     worker = value()

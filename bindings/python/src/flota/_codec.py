@@ -14,11 +14,15 @@ from ._native import is_plain
 from ._schema import Schema, dump_any, dump_plain, explain_mismatch, find_change, has_secret
 from ._verdicts import Reject
 
+PARSE_ERRORS = (ValueError, RecursionError, msgspec.DecodeError)
+
 
 class Codec:
-    def __init__(self, annotation: Any, format: str | None) -> None:
+    def __init__(self, annotation: Any, format: str | None, noun: str = "body") -> None:
+        self._noun = noun
         self.format = format if format is not None else "bytes" if annotation is bytes else "json"
         self._type = None if annotation in (Any, object) else annotation
+        self.is_typed = self._type is not None
         if isinstance(annotation, (str, int, dict, list)):
             raise invalid(f"the type must be a class, not {describe(annotation)}; pass options as keyword arguments")
         if self.format in ("text", "bytes") and self._type not in (None, str if self.format == "text" else bytes):
@@ -43,15 +47,13 @@ class Codec:
                     return body
             except Exception:
                 pass
-        body = _dump(self._schema.dump if self._schema else dump_plain, data)
-        if b'"**********"' in body and has_secret(data):
-            raise invalid("a secret would arrive as asterisks; send a reference to it, or give its field a serializer")
-        if self._schema is None:
-            return body
+            return _without_secret(_dump(dump_plain, data), data)
+        dump = self._schema.dump
+        body = encode_any(data) if dump is dump_any else _without_secret(_dump(dump, data), data)
         try:
             received = self._schema.parse(body)
         except Exception as error:
-            raise invalid(f"the body does not fit {self._type!r}: {explain_mismatch(error)}") from None
+            raise invalid(f"the {self._noun} does not fit {self._type!r}: {explain_mismatch(error)}") from None
         if path := find_change(data, received):
             raise invalid(f"`{path}` would arrive changed; check its type, aliases and validators in {self._type!r}")
         return body
@@ -70,7 +72,7 @@ class Codec:
         body, parse = body.removeprefix(codecs.BOM_UTF8), self._schema.parse if self._schema else msgspec.json.decode
         try:
             return parse(body)
-        except (ValueError, RecursionError, msgspec.DecodeError) as error:
+        except PARSE_ERRORS as error:
             reason = explain_mismatch(error)
         # This tells a wrong shape from wrong syntax, and accepts the lone surrogates that JavaScript can send.
         value = _load(_text(body))
@@ -78,13 +80,36 @@ class Codec:
             raise Reject(f"the body is invalid: {reason}")
         return value
 
+    @property
+    def parse(self) -> Callable[[bytes], Any]:
+        """Reads JSON, and raises one of `PARSE_ERRORS` if it does not fit. A validator's other errors pass."""
+        return self._schema.parse if self._schema else parse_any
+
     @cached_property
     def _schema(self) -> Schema | None:
         """Built on first use, when the type's forward references can be resolved."""
         try:
             return None if self._type is None else Schema(self._type)
         except Exception as error:
-            raise invalid(f"cannot use {self._type!r} as the type of a body: {error}") from None
+            raise invalid(f"cannot use {self._type!r} as the type of a {self._noun}: {error}") from None
+
+
+def encode_any(data: object) -> bytes:
+    """Returns JSON, also for the values that only a declared type can restore."""
+    if is_plain(data):
+        try:
+            return msgspec.json.encode(data)
+        except ValueError:
+            pass  # A lone surrogate.
+    return _without_secret(_dump(dump_any, data), data)
+
+
+def parse_any(body: bytes) -> Any:
+    try:
+        return msgspec.json.decode(body)
+    except msgspec.DecodeError:
+        # This accepts the lone surrogates that JavaScript can send.
+        return json.loads(body.decode())
 
 
 def encode_result(result: object) -> bytes:
@@ -107,6 +132,12 @@ def _dump(encode: Callable[[object], str], data: object) -> bytes:
         return encode(data).encode("utf-8", "backslashreplace")
     except (TypeError, ValueError, RecursionError) as error:
         raise invalid(f"cannot encode the value as JSON: {error}") from None
+
+
+def _without_secret(body: bytes, data: object) -> bytes:
+    if b'"**********"' in body and has_secret(data):
+        raise invalid("a secret would arrive as asterisks; send a reference to it, or give its field a serializer")
+    return body
 
 
 def _text(body: bytes) -> str:

@@ -40,7 +40,7 @@ class Ambiguous(FlotaError):
 
 
 class CallFailed(FlotaError):
-    """The handler of a service has raised an error, which is in the message."""
+    """The handler of a service has raised an error, or a task has ended without success. The message has the reason."""
 
 
 class Aborted(FlotaError):

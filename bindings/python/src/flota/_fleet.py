@@ -16,8 +16,17 @@ from ._log import without_traceback
 from ._native import Handle, Queue
 from ._promise import Promise
 from ._service import Service
+from ._tasks import Tasks
 from ._topic import Stream, Topic
-from .options import BroadcastOptions, ConnectOptions, Duration, ServiceOptions, StreamOptions, TopicOptions
+from .options import (
+    BroadcastOptions,
+    ConnectOptions,
+    Duration,
+    ServiceOptions,
+    StreamOptions,
+    TasksOptions,
+    TopicOptions,
+)
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -80,6 +89,10 @@ class Fleet:
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
+
+    def tasks(self, name: str, **options: Unpack[TasksOptions]) -> Tasks:
+        """Returns a set of tasks, which is stored as the topic of this name. Its workers are the group `tasks`."""
+        return Tasks(self._connection, name, options)
 
     @overload
     def topic(self, name: str, type: type[T], **options: Unpack[TopicOptions]) -> Topic[T]: ...

@@ -15,7 +15,7 @@ from ._errors import invalid
 from ._events import Event, value_of
 from ._handlers import Call, Source
 from ._log import log
-from ._messages import Fence, Job, to_headers
+from ._messages import Job, enter_job
 from ._native import Handle, Queue
 from .options import Duration, GroupOptions
 
@@ -57,9 +57,7 @@ class Group(Generic[T]):
     def __init__(self, topic: str, handle: LazyHandle, codec: Codec, name: str, options: GroupOptions) -> None:
         self.name = name = expect_text(name, "the name of a group")
         self._topic, self._codec, self._connection = topic, codec, handle.connection
-        pool = options.pop("pool", None)
-        if pool is not None and not isinstance(pool, Pool):
-            raise invalid("the option pool must be the result of fleet.pool()")
+        pool = expect_pool(options.pop("pool", None))
         self._is_tracked = options.get("track") is not None
         self._has_handler = False
 
@@ -89,11 +87,11 @@ class Group(Generic[T]):
 
     def status(self, id: str | UUID) -> JobStatus:
         """Returns the status of a job. The group's workers need the option `track`, but this handle does not."""
-        return _status(self._connection.request(self._look_up(id, None)))
+        return to_status(self._connection.request(self._look_up(id, None)))
 
     async def astatus(self, id: str | UUID) -> JobStatus:
         """The async form of `status`."""
-        return _status(await self._connection.arequest(self._look_up(id, None)))
+        return to_status(await self._connection.arequest(self._look_up(id, None)))
 
     def wait(self, id: str | UUID, timeout: Duration | None = None) -> JobStatus:
         """Returns the status once it is final, or the last one after the `timeout`, 1 minute by default."""
@@ -104,7 +102,7 @@ class Group(Generic[T]):
         return self._waited(await self._connection.arequest(self._look_up(id, encode_options({"timeout": timeout}))))
 
     def _waited(self, event: Event) -> JobStatus:
-        status = _status(event)
+        status = to_status(event)
         if status.state == "unknown" and self._has_handler and not self._is_tracked:
             log(logging.WARNING, "job_not_tracked", f"{self._source.title} needs the option track for `wait`")
         return status
@@ -114,14 +112,7 @@ class Group(Generic[T]):
         return lambda client, queue: queue.status(self._handle.get(client), text, wait_options)
 
     def _decode(self, call: Call, details: Any, body: bytes) -> Job[T]:
-        # The constructor would first set each field to its default.
-        job: Job[T] = Job.__new__(Job)
-        job.data = self._codec.decode(body)
-        job.id, job.key, headers, job.attempt, job.partition, fence, job._is_last_attempt = details
-        job.topic, job.group, job._call = self._topic, self.name, call
-        job.headers = to_headers(headers) if headers else {}
-        job.fence = Fence(fence[0], int(fence[1])) if fence else None
-        return job
+        return enter_job(call, self._topic, self.name, details, self._codec.decode(body))
 
     def _encode(self, result: object) -> bytes:
         try:
@@ -132,6 +123,12 @@ class Group(Generic[T]):
             return b""
 
 
-def _status(event: Event) -> JobStatus:
+def expect_pool(pool: object) -> Pool | None:
+    if pool is not None and not isinstance(pool, Pool):
+        raise invalid("the option pool must be the result of fleet.pool()")
+    return pool
+
+
+def to_status(event: Event) -> JobStatus:
     state, is_final, is_partial, attempt, progress, error = value_of(event)
     return JobStatus(state, is_final, is_partial, attempt, progress, error, decode_result(event[3]))

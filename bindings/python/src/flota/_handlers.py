@@ -9,7 +9,7 @@ import inspect
 import logging
 import os
 import types
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, TypeVar, cast
 
@@ -35,7 +35,7 @@ os.register_at_fork(after_in_child=on_fork)
 
 @dataclass(frozen=True, eq=False)
 class Source:
-    """A group, a service or a schedule, as a worker sees it."""
+    """A group, a service, a schedule or a set of tasks, as a worker sees it."""
 
     title: str
     connection: Connection
@@ -47,13 +47,12 @@ class Source:
     """Builds the handler's argument from the details and the body of an event."""
     encode: Callable[[Any], bytes]
     has_jobs: bool = False
+    routes: Mapping[str, tuple[Source, bool]] | None = None
+    """For a set of tasks: the source of each name, and whether the handler's call for that name is async."""
 
     def decorate(self, function: F) -> F:
         """Returns a wrapper, because a function can serve several workers, and a method takes no attributes."""
-        if not callable(function):
-            raise invalid(f"a handler must be a function, not {describe(function)}")
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise invalid("a handler must not be a generator, because its body would never run")
+        expect_function(function, "a handler")
 
         def handler(*args: object, **kwargs: object) -> object:
             return function(*args, **kwargs)
@@ -64,6 +63,13 @@ class Source:
         wrapper = functools.wraps(function)(async_handler if is_async(function) else handler)
         vars(wrapper).update(_flota_sources=(*sources_of(function), self), _flota_wrapper=wrapper)
         return cast(F, wrapper)
+
+
+def expect_function(function: object, what: str) -> None:
+    if not callable(function):
+        raise invalid(f"{what} must be a function, not {describe(function)}")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise invalid(f"{what} must not be a generator, because its body would never run")
 
 
 def sources_of(function: object) -> tuple[Source, ...]:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextvars import ContextVar
 from dataclasses import KW_ONLY, dataclass, field
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from ._arguments import describe, to_seconds
 from ._errors import Aborted, invalid
@@ -110,6 +111,30 @@ class Job(_Handled[T]):
             raise invalid("snooze needs a duration, not None")
         if self._call:
             self._call.snooze(seconds)
+
+
+# Each call of a handler has its own context.
+current: ContextVar[Job[Any] | None] = ContextVar("flota_job", default=None)
+
+
+def current_job() -> Job[Any]:
+    """Returns the job of the running task or group handler. The `data` of a task's job is a dict of its arguments.
+
+    Elsewhere, as in a direct call of a task, it returns a dummy job: attempt 1, no id, and methods without an effect.
+    """
+    return current.get() or Job({})
+
+
+def enter_job(call: Call, topic: str, group: str, details: Any, data: T) -> Job[T]:
+    """Builds the job of a call from the details of its event, and makes it the current one."""
+    # The constructor would first set each field to its default.
+    job: Job[T] = Job.__new__(Job)
+    job.id, job.key, headers, job.attempt, job.partition, fence, job._is_last_attempt = details[:7]
+    job.data, job.topic, job.group, job._call = data, topic, group, call
+    job.headers = to_headers(headers) if headers else {}
+    job.fence = Fence(fence[0], int(fence[1])) if fence else None
+    current.set(job)
+    return job
 
 
 def to_headers(pairs: list[tuple[str, str]]) -> dict[str, str]:

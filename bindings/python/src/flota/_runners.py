@@ -21,15 +21,17 @@ Handler = tuple[Source, Callable[[Any], Any]]
 
 # Each thread usually holds a database connection, so the default of async handlers would be too many.
 DEFAULT_THREADS = 8
+# The position of a task's name in the details of its event.
+TASK_NAME = 7
 
 
 class Runners:
     """They stop together, when asked, when one fails, or when all have ended."""
 
-    def __init__(self, handlers: Sequence[Handler]) -> None:
+    def __init__(self) -> None:
         self.stopped: Promise[None] = Promise()
         self._error: BaseException | None = None
-        self._handlers = handlers
+        self.handlers: Sequence[Handler] = ()
         self._tokens: dict[Client, list[int]] = {}
         self._ended: list[Event] = []
         self._stopping: set[Client] = set()
@@ -44,11 +46,11 @@ class Runners:
     def start(self) -> None:
         """Async handlers run on the loop of the caller."""
         try:
-            for source, _ in self._handlers:
+            for source, _ in self.handlers:
                 for codec in source.codecs:
                     codec.check()
             with checked():
-                for source, function in self._handlers:
+                for source, function in self.handlers:
                     self._start(source, function)
         except BaseException as error:
             self._error = error
@@ -103,30 +105,33 @@ class Runners:
 
     def _start(self, source: Source, function: Callable[[Any], Any]) -> None:
         client, concurrency = source.connection.client(), source.concurrency
-        dispatcher, threads = client.background, None
-        if is_async(function):
+        dispatcher, loop, threads = client.background, None, None
+        kinds, routes, default = _kinds(source, function), source.routes, (source, is_async(function))
+        if True in kinds:
+            # The loop also receives the jobs of a set's `def` tasks, because one runner has one queue.
             loop, context = asyncio.get_running_loop(), contextvars.copy_context()
+            context.run(handling.set, client)
             dispatcher = client.dispatcher_of(loop)
             self._loop_dispatchers.add(dispatcher)
-        else:
-            concurrency = concurrency or DEFAULT_THREADS
-            context = contextvars.Context()
-            threads = Threads(function, context, concurrency, dispatcher.queue.flush)
-        context.run(handling.set, client)
+        if False in kinds:
+            concurrency, empty = concurrency or DEFAULT_THREADS, contextvars.Context()
+            empty.run(handling.set, client)
+            threads = Threads(function, empty, concurrency, dispatcher.queue.flush)
 
         def on_event(event: Event) -> None:
             if event[0] != HANDLE:
                 if threads:
                     threads.close()
-                self._on_end(source, event)
-            elif threads:
-                threads.submit(Call(dispatcher, source, event))
-            elif loop.is_closed():
+                return self._on_end(source, event)
+            route, is_on_loop = routes.get(event[2][1][TASK_NAME], default) if routes else default
+            if loop and loop.is_closed():
                 self.fail(FlotaError("closed", "its event loop has closed"))
                 dispatcher.queue.begin(event[1])  # Releases the message.
-            else:
-                call = Call(dispatcher, source, event)
+            elif loop and is_on_loop:
+                call = Call(dispatcher, route, event)
                 call.task = context.run(loop.create_task, call.arun(function))
+            elif threads:
+                threads.submit(Call(dispatcher, route, event))
 
         token = dispatcher.submit(lambda queue: source.start(queue, concurrency), on_event)
         self._tokens.setdefault(client, []).append(token)
@@ -137,7 +142,7 @@ class Runners:
         if event[0] == REJECTED:
             self.fail(FlotaError(event[2][0], f"{source.title} has failed: {event[2][1]}"))
         self._ended.append(event)
-        if len(self._ended) == len(self._handlers):
+        if len(self._ended) == len(self.handlers):
             self.stop()
 
     def _stop(self, client: Client) -> None:
@@ -156,3 +161,12 @@ class Runners:
         except Refused:
             # The client has closed, which has ended its runners.
             on_stopped(CLOSED)
+
+
+def needs_loop(handlers: Sequence[Handler]) -> bool:
+    return any(True in _kinds(*handler) for handler in handlers)
+
+
+def _kinds(source: Source, function: Callable[[Any], Any]) -> set[bool]:
+    """Returns whether each kind of call is async."""
+    return {is_async(function), *(is_on_loop for _, is_on_loop in (source.routes or {}).values())}

@@ -16,32 +16,37 @@ from typing import Any
 from ._arguments import describe
 from ._errors import FlotaError, invalid
 from ._gevent import has_green_threads
-from ._handlers import is_async, sources_of, unwrap
+from ._handlers import sources_of, unwrap
 from ._log import log
 from ._loops import DaemonExecutor
 from ._promise import Promise
-from ._runners import Handler, Runners
+from ._runners import Handler, Runners, needs_loop
 from ._signals import is_handled_by_application, stop_on_signal
+from ._task import Task
+from ._tasks import Tasks
 
 # The time for cancelled async handlers to clean up, before the worker's own loop closes.
 CLEANUP_SECONDS = 1.0
 
 
 class Worker:
-    """Runs functions that `handler` has decorated. Servers stop last, because the other handlers may call them.
+    """Runs sets of tasks, and functions that `handler` has decorated. Servers stop last, as others may call them.
 
     `with worker:` and `async with worker:` run it in the background, and stop it at the end of the block. Async
     handlers use the running loop under `async with` and `arun`, and otherwise a loop on a new thread.
     """
 
-    def __init__(self, *handlers: Callable[[Any], object]) -> None:
+    def __init__(self, *handlers: Tasks | Callable[[Any], object]) -> None:
         if not handlers:
-            raise invalid("a Worker needs at least one handler")
+            raise invalid("a Worker needs at least one handler or set of tasks")
         found: dict[object, Handler] = {}
-        for source, function in (pair for handler in handlers for pair in _read(handler)):
+        for source, function in (pair for it in handlers if not isinstance(it, Tasks) for pair in _read(it)):
             if found.setdefault((source.connection, source.title), (source, function))[1] != function:
                 raise invalid(f"{source.title} has two handlers, which would split its work; give each its own topic")
         self._handlers = list(found.values())
+        self._sets = list(dict.fromkeys(it for it in handlers if isinstance(it, Tasks)))
+        if len({(it._connection, it.name) for it in self._sets}) < len(self._sets):
+            raise invalid("two sets of tasks have one name; call fleet.tasks() once, and declare all tasks on that set")
         self._runners: dict[int, Runners] = {}
         self._loop_thread: threading.Thread | None = None
 
@@ -107,15 +112,21 @@ class Worker:
 
     def _current(self) -> Runners:
         """Returns the run of this process that is in progress, or else the next one."""
-        return self._runners.setdefault(os.getpid(), Runners(self._handlers))
+        return self._runners.setdefault(os.getpid(), Runners())
 
     def _prepare(self) -> Runners:
-        if self._has_async() and has_green_threads():
-            raise invalid("async def handlers cannot run under gevent; use def, which runs on a greenlet")
         if (runners := self._current()).is_claimed:
             if not runners.is_stopping:
                 raise invalid("this worker is running already")
-            runners = self._runners[os.getpid()] = Runners(self._handlers)
+            runners = self._runners[os.getpid()] = Runners()
+        try:
+            runners.handlers = [*self._handlers, *(tasks._handler(runners) for tasks in self._sets)]
+            if needs_loop(runners.handlers) and has_green_threads():
+                raise invalid("async def handlers cannot run under gevent; use def, which runs on a greenlet")
+        except BaseException:
+            for tasks in self._sets:
+                tasks._runs.pop(runners, None)
+            raise
         runners.is_claimed = True
         return runners
 
@@ -128,11 +139,8 @@ class Worker:
             if self._current() is runners and runners.is_stopping:
                 del self._runners[os.getpid()]
 
-    def _has_async(self) -> bool:
-        return any(is_async(function) for _, function in self._handlers)
-
     def _start(self, runners: Runners) -> None:
-        if self._has_async():
+        if needs_loop(runners.handlers):
             started: Promise[None] = Promise()
             run, args = contextvars.copy_context().run, (asyncio.run, _serve(runners, started))
             self._loop_thread = threading.Thread(target=run, args=args, name="flota-loop", daemon=True)
@@ -175,6 +183,8 @@ async def _stop_despite_cancellation(runners: Runners) -> None:
 
 
 def _read(handler: Callable[[Any], object]) -> list[Handler]:
+    if isinstance(handler, Task):
+        raise invalid(f"{handler.name} is one task; pass its set, the result of fleet.tasks(), to the Worker")
     name = getattr(handler, "__qualname__", None) or describe(handler)
     if not sources_of(handler):
         raise invalid(

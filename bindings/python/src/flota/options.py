@@ -87,17 +87,20 @@ class StreamOptions(_BodyOptions, total=False):
     retention: Retention | None
 
 
-class TopicOptions(StreamOptions, total=False):
+class _StorageOptions(TypedDict, total=False):
     partitions: int | None
     """The partitions on each broker, from 1 to 1,000. The first service that gives a count sets it."""
     replicas: int | None
     """How many replicas of its broker must confirm each send. Default: 0."""
-    debounce: Duration | None
-    """Each message with a key waits this long, and replaces the waiting message of that key."""
     policy: Literal["at-least-once", "at-most-once"] | None
     """Whether a send whose confirmation is lost is repeated (the default), or fails as `Ambiguous`."""
     wait: Duration | None
     """How long a send waits for a broker. Default: that of the fleet."""
+
+
+class TopicOptions(StreamOptions, _StorageOptions, total=False):
+    debounce: Duration | None
+    """Each message with a key waits this long, and replaces the waiting message of that key."""
 
 
 class _HeaderOptions(TypedDict, total=False):
@@ -119,14 +122,12 @@ class SendOptions(MessageOptions, total=False):
     """Consumers skip the message this long after it was stored or, if it is delayed, was due."""
     expires_at: datetime | None
     unique: str | None
-    """Derives the id from this name. Only a group with the option `dedupe` skips a second message of the name."""
+    """Derives the id from this name. Tasks, and groups with the option `dedupe`, skip a second message of the name."""
     id: str | UUID | None
     """The message's id. Default: a new UUID."""
 
 
-class RecurOptions(MessageOptions, total=False):
-    """Give `every` or `cron`."""
-
+class _TickOptions(TypedDict, total=False):
     every: Duration | None
     """Ticks at each multiple of this period since 1970, from 100 ms to 366 days."""
     cron: str | None
@@ -137,6 +138,10 @@ class RecurOptions(MessageOptions, total=False):
     """How old the latest missed tick may be to still be sent. Default: 1 hour."""
     no_overlap: bool | None
     """Skips a tick while the previous one waits or runs."""
+
+
+class RecurOptions(MessageOptions, _TickOptions, total=False):
+    """Give `every` or `cron`."""
 
 
 class Limit(TypedDict, total=False):
@@ -156,7 +161,7 @@ class Limit(TypedDict, total=False):
 
 
 class Backoff(TypedDict, total=False):
-    """The delay of the first retry, which doubles up to `cap`. Default: 1 s and 5 minutes."""
+    """The delay of the first retry, which doubles up to `cap`. Default: 1 s, and 5 minutes or for tasks 1 hour."""
 
     base: Duration | None
     cap: Duration | None
@@ -173,11 +178,9 @@ class _HandlerOptions(TypedDict, total=False):
     """How long running handlers may continue after a stop. Default: 10 s."""
 
 
-class GroupOptions(_HandlerOptions, total=False):
+class _ConsumerOptions(_HandlerOptions, total=False):
     prefetch_bytes: int | None
     """Stops fetching ahead at this size. Default: 32 MiB."""
-    start: Literal["oldest", "now"] | None
-    """Where a new group starts. Default: `oldest`."""
     claim_after: Duration | None
     """How long a dead worker keeps its messages. Default: 30 s, or 15 s if `partitioned`."""
     claim_period: Duration | None
@@ -185,8 +188,6 @@ class GroupOptions(_HandlerOptions, total=False):
     max_deliveries: int | None
     """The attempts after which a job becomes a dead letter. Default: 5."""
     retry: Backoff | None
-    dedupe: Duration | None
-    """Skips a message whose id this group has handled within this time."""
     partitioned: bool | None
     """Leases each partition to one worker at a time. An `order` implies it."""
     order: Literal["none", "key", "partition"] | None
@@ -208,6 +209,36 @@ class GroupOptions(_HandlerOptions, total=False):
     """The priority in the `pool`; a higher one gets more slots. Default: 1."""
     track: Duration | None
     """Keeps the status, progress and result of each job for this time, and obeys `topic.cancel`."""
+
+
+class GroupOptions(_ConsumerOptions, total=False):
+    start: Literal["oldest", "now"] | None
+    """Where a new group starts. Default: `oldest`."""
+    dedupe: Duration | None
+    """Skips a message whose id this group has handled within this time."""
+
+
+class TasksOptions(_ConsumerOptions, _StorageOptions, total=False):
+    """The options of a set of tasks. These defaults differ from those of a group.
+
+    `concurrency` is 8, for all tasks together. `track` is 1 hour, and `grace` is the longest timeout.
+    `max_deliveries`, `retry` and `handler_timeout` are the defaults of each task; see `TaskOptions`.
+    """
+
+    retention: Retention | None
+
+
+class TaskOptions(_TickOptions, total=False):
+    """The options of one task. With `every` or `cron`, its workers also send it on that schedule, without arguments."""
+
+    name: str | None
+    """1 to 100 of `A-Z a-z 0-9 . _ -`. Default: the function's name, without its module."""
+    max_deliveries: int | None
+    """The attempts after which the task becomes a dead letter. Default: that of the set, or 20."""
+    retry: Backoff | None
+    """Default: that of the set, or from 1 s to 1 hour."""
+    handler_timeout: Duration | None
+    """Sets `aborted` and cancels an async task after this time. Default: that of the set, or 10 minutes."""
 
 
 class BroadcastOptions(_BodyOptions, total=False):

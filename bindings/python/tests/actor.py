@@ -25,6 +25,7 @@ fleet = flota.connect(**json.loads(connect_options))
 commands = asyncio.Queue()
 loop = asyncio.new_event_loop()
 tasks = []
+sent_tasks = {}
 
 
 def line(event, **fields):
@@ -129,6 +130,36 @@ def recur(topic, name, options):
         return build(tick)
 
     run(fleet.topic(topic).recur(name, **options).handler(abuild if IS_ASYNC else build))
+
+
+def double(n: int) -> int:
+    record("task_handled", n=n)
+    return 2 * n
+
+
+async def adouble(n: int) -> int:
+    return double(n)
+
+
+def declare_double(task_set):
+    return task_set.task(adouble if IS_ASYNC else double, name="double")
+
+
+def run_tasks(name):
+    task_set = fleet.tasks(name)
+    declare_double(task_set)
+    run(task_set)
+
+
+def send_tasks(name, numbers):
+    task = declare_double(fleet.tasks(name))
+    for n in numbers:
+        sent_tasks[n] = on_loop(task.asend(n)) if IS_ASYNC else task.send(n)
+
+
+def read_results(timeout):
+    for n, sent in sent_tasks.items():
+        record("task_result", n=n, result=on_loop(sent.aresult(timeout)) if IS_ASYNC else sent.result(timeout))
 
 
 def health():

@@ -55,6 +55,10 @@ pub use client::readiness::NoBrokerReady;
 pub use client::run::{Batch, Batches, Cooperative, Each, InvalidRate, Run, Spawned, Stopper, Stopping};
 pub use client::sends::Sends;
 pub use client::service::{Answering, IntoAnswer, Request, Service};
+#[doc(hidden)]
+pub use client::tasks::table::TaskOptions;
+#[cfg(feature = "serde")]
+pub use client::tasks::{Sent, Task, TaskError, TaskSend, Tasks, TasksRun};
 pub use client::topic::Topic;
 pub use client::verdict::{HandlerResult, IntoVerdict, Reject};
 pub use client::{BrokerInfo, Client, CloseReport, Error, FleetEvents, InUse, Inspection, SocketInfo, Stopped};

@@ -272,6 +272,9 @@ mutants! {
     TickUnclaimed, "tick-unclaimed", "a scheduler sends a tick without its claim";
     LostScheduleUnnoticed, "lost-schedule-unnoticed", "a heartbeat does not report that a broker has lost its schedules";
     WaitIgnoresMarks, "wait-ignores-marks", "a wait looks for cancel marks only in its lookups";
+    TaskLimitIgnored, "task-limit-ignored", "every task gets the attempts of its set";
+    TaskNameUnchecked, "task-name-unchecked", "a set of tasks runs every send of a unique name";
+    PostponingUsesAttempt, "postponing-uses-attempt", "a worker retries a task that it does not know, as after a failure";
     OneRecordBroker, "one-record-broker", "limits, ticks and cancel marks are checked on one broker instead of two";
     TenantsShareQueue, "tenants-share-queue", "all tenants wait in one queue";
     PutBackOvertaken, "put-back-overtaken", "a message that waits for a limit is overtaken by the next of its key";

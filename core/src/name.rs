@@ -11,9 +11,12 @@ use crate::time::Wall;
 /// `:` is excluded because it separates the parts of key names. `@` is reserved for internal consumer names such as
 /// `@free`.
 #[must_use]
-pub fn is_name(name: &str) -> bool {
-    (1..=100).contains(&name.len())
-        && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
+pub const fn is_name(name: &str) -> bool {
+    let mut rest = name.as_bytes();
+    while let [b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'-', after @ ..] = rest {
+        rest = after;
+    }
+    rest.is_empty() && matches!(name.len(), 1..=100)
 }
 
 /// The id of a message, which is the same on every broker.

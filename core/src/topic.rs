@@ -279,6 +279,10 @@ pub struct Message {
     pub attributes: Option<Box<Attributes>>,
 }
 
+/// The header that names a message's task. Only for the command and the packages.
+#[doc(hidden)]
+pub const TASK_HEADER: &str = "flota-task";
+
 /// The optional parts of a [`Message`].
 #[derive(Clone, Debug, Default)]
 pub struct Attributes {

@@ -16,14 +16,14 @@ pub mod listed {
     pub use crate::command::Command;
     pub use crate::config::{Config, Endpoint};
     pub use crate::diagnostic::{Diagnostic, SignatureFault, SignatureRefusals};
-    #[cfg(feature = "serde")]
-    pub use crate::driver::CallJsonError;
     pub use crate::driver::{
         Batch, Broadcast, BrokerInfo, Client, CloseReport, ConnectError, Diagnostics, Error, FleetEvent, FleetEvents,
         Group, HandlerResult, Health, HealthStatus, Inspection, IntoAnswer, IntoVerdict, InvalidRate, Job, Listener,
         NoBrokerReady, Overflow, Published, Receipt, Reject, Request, Run, SendReport, Sends, Service, SocketInfo,
         Stopped, Stopper, Subscription, Topic, Worker,
     };
+    #[cfg(feature = "serde")]
+    pub use crate::driver::{CallJsonError, Sent, Task, TaskError, TaskSend, Tasks, TasksRun};
     pub use crate::driver::{Cancellation, InvalidSetting, JobStatus, Limit, Pool, Recurring, Schedule, TrackedState};
     pub use crate::driver::{ErrorKind, RecurringRun, Stopping, WorkerTask};
     #[cfg(feature = "lists")]

@@ -15,6 +15,7 @@ pub(super) mod resends;
 pub(super) mod run;
 pub(super) mod sends;
 pub(super) mod service;
+pub(super) mod tasks;
 pub(super) mod topic;
 pub(super) mod verdict;
 

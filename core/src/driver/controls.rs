@@ -27,6 +27,7 @@ pub(in crate::driver) use presence::Registration;
 pub(in crate::driver) use script::{numbers, word};
 pub(in crate::driver) use tracking::{cancelled_positions, find_cancelled};
 
+use super::client::tasks::table::Table;
 use super::settings::{Settings, Signals};
 use crate::diagnostic::Diagnostic;
 use crate::id::SubId;
@@ -59,6 +60,18 @@ impl GateSource {
     /// The id and the run of a message's record, if it is tracked.
     fn tracked(&self, delivery: &Delivery) -> Option<(MessageId, Run)> {
         self.settings.track.and_then(|_| Run::of_job(&delivery.batch, delivery.index as usize, delivery.retry))
+    }
+
+    /// The rules of the subscription's tasks, if each has its own.
+    fn named_tasks(&self) -> Option<&Table> {
+        self.settings.tasks.as_deref().filter(|table| table.is_named())
+    }
+
+    fn has_no_attempt_for(&self, delivery: &Delivery) -> bool {
+        match self.named_tasks() {
+            Some(table) => table.is_exhausted(delivery),
+            None => self.spec.has_no_attempt_for(delivery.attempt, delivery.deliveries),
+        }
     }
 
     fn cancelled(&self, id: MessageId, effect: &str) -> Diagnostic {

@@ -68,6 +68,9 @@ pub(crate) enum ToDriver {
     AwaitResume { queue: Arc<Queue>, ticket: Ticket },
     /// Handlers of these deliveries are running.
     Started(Vec<DeliveryId>),
+    /// The running handler of this delivery has a shorter timeout than its subscription.
+    #[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only tasks have their own timeouts"))]
+    TimeLimit(DeliveryId, Duration),
     /// A handler reports its progress, in percent.
     Progress(DeliveryId, u8),
     /// Answered with `Subscribed` or `Rejected`. Deliveries go to the queue.
@@ -155,7 +158,11 @@ pub(crate) enum Fault {
 #[derive(Debug)]
 pub(crate) enum Decision {
     Verdict(Verdict),
-    Snooze(Duration),
+    /// Retry the message without using an attempt. The reason may be empty.
+    Snooze {
+        after: Duration,
+        reason: Arc<str>,
+    },
     /// Release the message, and pause the subscription for this reason.
     Pause(Arc<str>),
     /// Acknowledge a cancelled job. Only the driver decides this.

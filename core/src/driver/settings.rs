@@ -14,6 +14,7 @@ use core::time::Duration;
 pub use self::limit::Limit;
 pub(super) use self::limit::{Bound, Measure, Per, Rate};
 pub(super) use self::signals::Signals;
+use super::client::tasks::table::Table;
 use crate::machine::consumer::Tenancy;
 use crate::sync::{Arc, Mutex};
 
@@ -45,6 +46,7 @@ pub(super) struct Settings {
     pub(super) fair: Option<Per>,
     pub(super) pool: Option<(Pool, u32)>,
     pub(super) track: Option<Duration>,
+    pub(super) tasks: Option<Arc<Table>>,
 }
 
 impl Settings {
@@ -102,7 +104,7 @@ impl Settings {
 
     /// The controls of a new subscription, if it has any.
     pub(super) fn open(&self) -> Option<Controlled> {
-        let is_used = self.may_hold() || self.track.is_some() || self.fair.is_some();
+        let is_used = self.may_hold() || self.track.is_some() || self.fair.is_some() || self.tasks.is_some();
         is_used.then(|| Controlled { settings: Arc::new(self.clone()), signals: Arc::new(Signals::new()) })
     }
 }

@@ -77,7 +77,7 @@ impl<'a, E> Worker<'a, E> {
 
     /// Adds a runner. It runs, with its async handlers, in the task that awaits the worker. A runner is one of these:
     ///
-    /// - A [`Run`], from a `run` or `serve` method.
+    /// - A [`Run`], from a `run` or `serve` method, or the runner of a set of tasks.
     /// - A [`RecurringRun`], or a [`Recurring`], whose ticks then have an empty body.
     /// - Your own task: an async function that takes a [`Stopping`] and returns `Result<(), E>`. It must return after that future
     ///   completes, because the worker waits without a limit. If it returns `Ok` earlier, the other runners go on. For errors
@@ -171,6 +171,13 @@ where
 }
 
 impl<'a, 'r: 'a, E: From<Error>> WorkerTask<'a, (), (), E> for RecurringRun<'r> {
+    fn add_to(self, worker: Worker<'a, E>, _: sealed::Token) -> Worker<'a, E> {
+        worker.push(self.stopper(), false, async { Ok(self.await?) })
+    }
+}
+
+#[cfg(feature = "serde")]
+impl<'a, E: From<Error>> WorkerTask<'a, (), (), E> for crate::driver::TasksRun {
     fn add_to(self, worker: Worker<'a, E>, _: sealed::Token) -> Worker<'a, E> {
         worker.push(self.stopper(), false, async { Ok(self.await?) })
     }

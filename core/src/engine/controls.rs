@@ -90,6 +90,15 @@ impl Engine {
         self.consumers.track(sub, keep);
     }
 
+    /// Leaves the attempts of a new subscription to the driver, and deduplicates only its unique names.
+    pub(crate) fn expect_named_tasks(&mut self, sub: SubId) {
+        self.consumers.expect_named_tasks(sub);
+    }
+
+    pub(crate) fn discount_attempt(&mut self, delivery: DeliveryId) {
+        self.consumers.discount_attempt(delivery);
+    }
+
     /// Makes a new subscription read through tenant queues.
     pub(crate) fn set_tenancy(&mut self, sub: SubId, tenancy: Tenancy) {
         self.consumers.set_tenancy(sub, tenancy);

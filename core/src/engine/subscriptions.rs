@@ -36,11 +36,22 @@ impl Engine {
     ///
     /// The delivery is already settled, or the engine has released it.
     pub fn snooze(&mut self, now: Now, delivery: DeliveryId, after: Duration, confirm: bool) -> Result<(), Stale> {
+        self.snooze_for(now, delivery, (after, "".into()), confirm)
+    }
+
+    /// Like [`snooze`](Self::snooze), with a reason that listings show.
+    pub(crate) fn snooze_for(
+        &mut self,
+        now: Now,
+        delivery: DeliveryId,
+        (after, reason): (Duration, alloc::sync::Arc<str>),
+        confirm: bool,
+    ) -> Result<(), Stale> {
         if self.servers.holds(delivery) {
             return self.settle(now, delivery, Verdict::Release { started: false }, confirm);
         }
         self.consumers.mark_snoozed(delivery);
-        self.settle(now, delivery, Verdict::Retry { reason: "".into(), after: Some(after) }, confirm)
+        self.settle(now, delivery, Verdict::Retry { reason, after: Some(after) }, confirm)
     }
 
     /// The number of settlements that were still unconfirmed when their subscription ended. Releases are not counted.

@@ -134,6 +134,8 @@ struct Consumer {
     watches_drains: bool,
     /// How long the driver keeps the records of jobs, if it does. It then also drops the expired messages, to record them.
     tracks_for: Option<Duration>,
+    /// Each message is a task with its own attempts, which the driver limits. Only unique names are deduplicated.
+    has_named_tasks: bool,
     /// `None` unless the subscription reads through tenant queues.
     tenancy: Option<Tenancy>,
     timers: Timers,
@@ -616,6 +618,7 @@ impl Consumer {
             paused: false,
             watches_drains: dedupe.is_some(),
             tracks_for: None,
+            has_named_tasks: false,
             tenancy: None,
             timers,
             dedupe,

@@ -4,7 +4,7 @@
 -- '@waiting', or '@none' for entries without an owner; the least idle time in ms, cursor, page size, delivery limit;
 -- the deliveries that make an entry a suspect, the most suspects to return, 1 if no entry may be passed; then the ids
 -- to skip, and 'attempt N' to skip the entries whose next attempt is N. With 'uncounted', the caller counts the
--- deliveries that lib/last_attempt.lua selects.
+-- deliveries that lib/last_attempt.lua selects. With 'tasks', the limit applies to the entry's own deliveries alone.
 -- A consumer that tracks jobs adds 'track LIFETIME CEILING', as for track.lua.
 -- Reply: {cursor, {{id, deliveries, fields}...}, {dead-lettered ids}, {trimmed ids}}, or {'fenced'}. If 'details' is
 -- among the ids, {{message id or '', attempts} for each dead letter} follows, and 1 if a suspect was left.
@@ -58,7 +58,7 @@ for i, p in ipairs(list) do
     end
     local had = p[2] == me and n - 1 or n -- one's own that is not in hand did not arrive the last time
     if not e then redis.call('XACK', KEYS[1], g, id); lost[#lost + 1] = id
-    elseif had + before >= tonumber(ARGV[9]) and not is_skipped(e) then
+    elseif had + (hand.tasks and 0 or before) >= tonumber(ARGV[9]) and not is_skipped(e) then
       local d = dead_letter(KEYS[2], id, f, g, ARGV[3], 'deliveries', string.format('%.0f', had + before), tostring(n))
       redis.pcall('XDEL', KEYS[2], '0-0') -- memory pressure refuses only a first write: this one moves
       if type(redis.pcall('XADD', KEYS[2], '*', unpack(stamp(d)))) == 'string' then redis.call('XACK', KEYS[1], g, id); dead[#dead + 1] = id

@@ -2,6 +2,7 @@
 
 mod cancel;
 mod life_cycle;
+mod notes;
 mod search;
 mod tracking;
 mod wait;

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use tracing::Span;
 
 use super::Stopped;
+use super::tasks::table::{Rules, Table, hash_of};
 use super::verdict::{Reject, retry};
 use crate::driver::message::{Completion, Decision, Mailbox, Promise, ToDriver, UNSTARTED};
 use crate::driver::settings::Controlled;
@@ -65,6 +66,16 @@ impl Origin {
     /// Whether the subscription's gate has asked the handler of `delivery` to stop.
     pub(super) fn is_interrupted(&self, delivery: DeliveryId) -> bool {
         self.controls.as_ref().is_some_and(|controls| controls.signals.is_interrupted(delivery))
+    }
+
+    pub(super) fn tasks(&self) -> Option<&Table> {
+        self.controls.as_ref()?.settings.tasks.as_deref()
+    }
+
+    #[cfg(feature = "serde")]
+    pub(super) fn report(&self, diagnostic: crate::diagnostic::Diagnostic) {
+        // A driver that has stopped has no log.
+        let _ = self.inbox.push(ToDriver::Report(diagnostic.into()));
     }
 
     pub(in crate::driver) fn failures(&self) -> u32 {
@@ -289,7 +300,10 @@ impl Job {
     /// Returns whether a failure of this [attempt](Self::attempt) makes the message a dead letter.
     #[must_use]
     pub fn is_last_attempt(&self) -> bool {
-        self.origin.spec.as_ref().is_some_and(|spec| spec.is_last_attempt(self.attempt()))
+        match self.task_rules() {
+            Some(rules) => self.attempt() >= rules.max_deliveries(),
+            None => self.origin.spec.as_ref().is_some_and(|spec| spec.is_last_attempt(self.attempt())),
+        }
     }
 
     /// Returns how many times this stream entry has been delivered to the group, including this time. A retry creates a
@@ -357,7 +371,7 @@ impl Job {
     /// }
     /// ```
     pub fn snooze(self, after: Duration) -> Receipt {
-        self.decide(Decision::Snooze(after))
+        self.decide(Decision::Snooze { after, reason: "".into() })
     }
 
     /// Dead-letters the message immediately, with the reason `why`.
@@ -394,10 +408,28 @@ impl Job {
     }
 
     fn settle(self, verdict: Verdict) -> Receipt {
+        let verdict = match self.task_rules() {
+            Some(rules) => rules.review(verdict, self.attempt(), || hash_of(&self.delivery)),
+            None => verdict,
+        };
         self.decide(Decision::Verdict(verdict))
     }
 
-    fn decide(mut self, decision: Decision) -> Receipt {
+    pub(super) fn task_rules(&self) -> Option<&Rules> {
+        self.origin.tasks()?.rules_of(&self.delivery)
+    }
+
+    #[cfg(feature = "serde")]
+    pub(super) fn delivery(&self) -> &Delivery {
+        &self.delivery
+    }
+
+    #[cfg(feature = "serde")]
+    pub(super) fn origin(&self) -> &Arc<Origin> {
+        &self.origin
+    }
+
+    pub(super) fn decide(mut self, decision: Decision) -> Receipt {
         let in_runner = (mem::replace(&mut self.on_drop, OnDrop::Nothing) == OnDrop::Supervised)
             .then(|| Arc::clone(&self.origin.topic));
         let may_pause = matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Retry { .. }));

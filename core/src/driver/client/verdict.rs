@@ -46,8 +46,17 @@ pub type HandlerResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 ///
 /// Flota cannot look inside other error types, such as your own enum or `eyre::Report`, so they cause a retry. Box such an
 /// error to expose its [`source`](Error::source) chain, or call [`Job::reject`](crate::driver::Job::reject).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Reject(pub String);
+
+/// The name in the `Debug` form of a [`Reject`]. Its address shows that an error has printed one, which no text can imitate.
+static REJECT: [u8; 6] = *b"Reject";
+
+impl fmt::Debug for Reject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple(core::str::from_utf8(&REJECT).unwrap_or_default()).field(&self.0).finish()
+    }
+}
 
 impl Reject {
     /// Creates a rejection with the reason `why`.
@@ -108,6 +117,26 @@ impl<E: Display + 'static> IntoVerdict for Result<(), E> {
 pub(crate) fn failed<E: Display + 'static>(error: &E) -> Verdict {
     let reason = describe(error).into();
     if is_rejection(error) { Verdict::Reject { reason } } else { Verdict::Retry { reason, after: None } }
+}
+
+/// Returns the verdict for a task that returned `error`. A [`Reject`] counts also inside the application's own type.
+#[cfg(feature = "serde")]
+pub(super) fn failed_task<E: Into<Box<dyn Error + Send + Sync>> + Display + 'static>(error: E) -> Verdict {
+    /// Fails when a `Reject` prints itself.
+    struct Finder;
+    impl fmt::Write for Finder {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            if text.as_ptr() == REJECT.as_ptr() { Err(fmt::Error) } else { Ok(()) }
+        }
+    }
+    let (is_known, error) = (is_rejection(&error), error.into());
+    let has_reject = |cause| fmt::write(&mut Finder, format_args!("{cause:#?}")).is_err();
+    let reason = describe(&error).into();
+    if is_known || chain(&error).any(has_reject) {
+        Verdict::Reject { reason }
+    } else {
+        Verdict::Retry { reason, after: None }
+    }
 }
 
 /// The error and its causes, outermost first, separated by `: `.
@@ -249,6 +278,31 @@ mod tests {
         assert_eq!(verdict_of(Box::<dyn Error>::from(invalid())), "reject invalid order: bad");
         assert_eq!(verdict_of(anyhow::Error::from(invalid())), "reject invalid order: bad");
         assert_eq!(verdict_of(std::io::Error::other(Reject::new("bad"))), "reject bad");
+    }
+
+    #[cfg(feature = "serde")]
+    #[test]
+    fn a_task_finds_a_rejection_in_a_field_of_its_own_error() {
+        #[derive(Debug)]
+        enum Own {
+            Final(Reject),
+            Passing(String),
+        }
+        impl Display for Own {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                match self {
+                    Self::Final(reject) => write!(f, "declined: {reject}"),
+                    Self::Passing(text) => f.write_str(text),
+                }
+            }
+        }
+        impl Error for Own {}
+        let own = || Own::Final(Reject::new("bad"));
+        assert_eq!(reason(failed_task(own())), "reject declined: bad");
+        assert_eq!(reason(failed_task(anyhow::Error::from(own()).context("pay"))), "reject pay: declined: bad");
+        assert_eq!(reason(failed_task(anyhow::anyhow!("no").context(Reject::new("bad")))), "reject bad: no");
+        assert_eq!(reason(failed_task(Own::Passing("Reject".into()))), "retry Reject");
+        assert_eq!(reason(failed_task("later")), "retry later");
     }
 
     #[derive(Debug)]

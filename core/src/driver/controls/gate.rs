@@ -133,7 +133,7 @@ impl Gate {
     }
 
     pub(super) fn on_delivery(&mut self, delivery: Delivery, needs: Needs, engine: &Engine, now: Mono) {
-        if self.source.spec.has_no_attempt_for(delivery.attempt, delivery.deliveries) {
+        if self.source.has_no_attempt_for(&delivery) {
             return self.exhausted.push(delivery);
         }
         self.has_backlog = engine.had_waited(delivery.delivery);

@@ -107,6 +107,9 @@ impl Gates {
             engine.watch_drains(sub);
         }
         engine.track(sub, settings.track);
+        if settings.tasks.as_ref().is_some_and(|table| table.is_named()) {
+            engine.expect_named_tasks(sub);
+        }
         let consumer = engine.consumer_name(sub).unwrap_or_default();
         self.gates
             .insert(sub, Gate::new(GateSource { sub, spec, consumer, tenancy, settings, signals }, queue, prefetch));

@@ -98,7 +98,7 @@ impl Update {
             }
             Decision::Verdict(Verdict::Release { .. }) => Self { state: Retrying, ..self },
             Decision::Pause(reason) => Self { state: Retrying, text: text(reason), ..self },
-            Decision::Snooze(after) => Self { state: Retrying, wait: *after, ..self },
+            Decision::Snooze { after, reason } => Self { state: Retrying, text: text(reason), wait: *after, ..self },
             Decision::Skip => Self { state: Cancelled, ..self },
         }
     }

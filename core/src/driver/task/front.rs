@@ -191,6 +191,11 @@ impl Front {
                     let _ = engine.started(now, delivery);
                 }
             }
+            ToDriver::TimeLimit(delivery, timeout) => {
+                if let Some((sub, _)) = engine.origin(delivery) {
+                    self.lingering.on_started(sub, delivery, timeout, now.mono);
+                }
+            }
             ToDriver::Progress(delivery, percent) => self.on_progress(engine, delivery, percent, now.mono),
             ToDriver::Subscribe { sub, prefetch, queue, ticket } => {
                 self.subscribe(engine, now, *sub, prefetch, queue, ticket)
@@ -221,7 +226,7 @@ impl Front {
                 self.watchers.push(watcher);
             }
             ToDriver::WatchDiagnostics(watcher) => self.reporter.watch(watcher),
-            ToDriver::Report(diagnostic) => self.reporter.report(&diagnostic),
+            ToDriver::Report(diagnostic) => self.report_limited(&diagnostic, now.mono),
             ToDriver::Degraded(reason) => self.degrade(reason),
             ToDriver::AnnounceTo(to) => engine.set_announce_destinations(now, to),
             ToDriver::Health(ticket) => {
@@ -382,6 +387,8 @@ impl Front {
             }
             Event::Delivery(delivery) => self.deliver(engine, now, delivery),
             Event::Settled { delivery, result } => self.on_settled(delivery, result, now.mono),
+            // The handler has already exceeded the shorter timeout of its task.
+            Event::Overdue { delivery, .. } if self.lingering.has(delivery) => {}
             Event::Overdue { sub, delivery } => self.on_overdue(engine, sub, delivery, now.mono),
             Event::Fenced { sub, delivery } => self.fenced(engine, now, sub, delivery),
             Event::Partition(change) => self.emit(engine, now, &FleetEvent::Partition((*change).into())),

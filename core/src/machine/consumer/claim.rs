@@ -356,6 +356,9 @@ impl Consumer {
         if self.counts_last_attempt_later {
             args.push("uncounted".into());
         }
+        if self.has_named_tasks {
+            args.push("tasks".into());
+        }
         if self.leaves_last_retries {
             args.extend(self.spec.last_retries().map(|attempt| Arg::Text(alloc::format!("attempt {attempt}").into())));
         }

@@ -47,6 +47,7 @@ use crate::script::Script;
 use crate::session::WarningLimit;
 use crate::time::Mono;
 use crate::topic::expires::has_expired;
+use crate::topic::run::is_reusable;
 
 /// The most message ids in one script.
 const BATCH_IDS: usize = 500;
@@ -106,13 +107,14 @@ impl Dedupe {
     /// false if it need not wait.
     ///
     /// A message is not looked up if it has no valid id, or if an operator replayed it and so wants it handled again.
-    fn hold_back(&mut self, delivery: &Delivery, position: (u32, u16), store: &str) -> bool {
+    fn hold_back(&mut self, delivery: &Delivery, position: (u32, u16), store: &str, only_names: bool) -> bool {
         let field = |name: &[u8]| delivery.batch.field(delivery.index as usize, name);
         let text = |name: &[u8]| field(name).and_then(|text| core::str::from_utf8(text).ok());
         let is_replay = delivery.retry && text(b"attempt") == Some("1");
         // The `id` of a foreign entry is data, which different messages may share.
         let is_foreign = delivery.batch.is_foreign(delivery.index as usize);
         let message = text(b"id").and_then(MessageId::parse).filter(|_| !is_replay && !is_foreign);
+        let message = message.filter(|id| !only_names || is_reusable(*id));
         let mut before = self.held_back.range((position.0, position.1, 0)..=(position.0, position.1, u64::MAX));
         if message.is_none() && before.next().is_none() {
             return false;
@@ -171,7 +173,7 @@ impl Consumer {
     pub(super) fn hold_back(&mut self, delivery: &Delivery, at: u32, stream: u16, cx: &Cx<'_>) -> bool {
         let (Some(dedupe), Some(reader)) = (&mut self.dedupe, self.readers.get(at)) else { return false };
         !cx.mutant(Mutant::CopiesUnasked)
-            && dedupe.hold_back(delivery, (at, stream), reader.session.identity().copy_id())
+            && dedupe.hold_back(delivery, (at, stream), reader.session.identity().copy_id(), self.has_named_tasks)
     }
 
     /// Removes the held-back messages: those `of` one reader and partition, or all.

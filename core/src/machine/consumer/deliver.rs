@@ -153,7 +153,8 @@ impl Consumer {
         if let Some(why) = message.batch.body_fault(index as usize, message.writer()) {
             return self.reject_unreadable(delivery, why, deliveries, cx);
         }
-        if self.spec.has_no_attempt_for(attempt, count) && self.reject_exhausted(delivery, deliveries, cx) {
+        let is_exhausted = self.spec.has_no_attempt_for(attempt, count) && !self.has_named_tasks;
+        if is_exhausted && self.reject_exhausted(delivery, deliveries, cx) {
             return;
         }
         cx.stats.delivered += 1;

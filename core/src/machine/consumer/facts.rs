@@ -84,6 +84,15 @@ impl Consumers {
         self.subs.get_mut(sub).into_iter().for_each(|consumer| consumer.tracks_for = keep);
     }
 
+    pub(crate) fn expect_named_tasks(&mut self, sub: SubId) {
+        self.subs.get_mut(sub).into_iter().for_each(|consumer| consumer.has_named_tasks = true);
+    }
+
+    /// Keeps a delivery that will not run out of its dead letter's count of attempts.
+    pub(crate) fn discount_attempt(&mut self, delivery: DeliveryId) {
+        self.subs.deliveries_mut().get_mut(delivery).into_iter().for_each(|held| held.attempt -= 1);
+    }
+
     /// Keeps the next acknowledgement of a delivery from counting as handled.
     pub(crate) fn note_skipped(&mut self, delivery: DeliveryId, is_cancelled: bool) {
         if let Some(consumer) = self.subs.sub_of(delivery).and_then(|sub| self.subs.get_mut(sub)) {

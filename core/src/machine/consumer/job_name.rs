@@ -21,7 +21,7 @@ pub(crate) enum JobName {
 
 impl JobName {
     #[inline]
-    pub(super) fn new(id: Option<&[u8]>, entry: StreamId) -> Self {
+    pub(crate) fn new(id: Option<&[u8]>, entry: StreamId) -> Self {
         match id.filter(|id| !id.is_empty()) {
             Some(id) => Self::Message(SmallVec::from_slice(id.get(..MOST_BYTES).unwrap_or(id))),
             None => Self::Entry(entry),

@@ -3,6 +3,7 @@
 use super::search::Subject;
 use crate::driver::admin::{Broker, Scope};
 use crate::driver::client::Error;
+use crate::driver::client::tasks::table as tasks;
 
 /// Of the answers of two brokers, the greater counts.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +27,9 @@ impl Scope {
 
     /// Whether a consumer tracks, or has done so. Older releases register their consumers, but do not mark the group.
     pub(super) async fn is_known_to_track(&mut self, job: Subject<'_>, stored: Tracking) -> Result<bool, Error> {
-        Ok(stored == Tracking::On || self.has_tracking_consumer(job).await?)
+        // Tasks are always tracked, and can be sent before their first worker has created the group.
+        let may_be_task = job.group == tasks::GROUP || job.group.is_empty();
+        Ok(may_be_task || stored == Tracking::On || self.has_tracking_consumer(job).await?)
     }
 
     async fn has_tracking_consumer(&mut self, job: Subject<'_>) -> Result<bool, Error> {

@@ -5,6 +5,12 @@ use core::time::Duration;
 use super::{Group, Handlers, Topic};
 use crate::driver::settings::{InvalidSetting, Limit, Per, Pool};
 use crate::sync::Arc;
+#[cfg(feature = "serde")]
+use crate::{driver::client::group::Plan, driver::client::tasks::table::Table, mutant::Mutant, op::Sub};
+
+/// The default concurrency of a set of tasks.
+#[cfg(feature = "serde")]
+const TASKS_AT_ONCE: u32 = 8;
 
 impl Group {
     /// Applies a [`Limit`] that all workers share. With several, a message starts when all of them allow it.
@@ -97,6 +103,27 @@ impl Group {
 
     pub(super) fn pooled_handlers(&self) -> Handlers {
         Handlers { concurrency: self.handlers.concurrency.or(self.controls.pool().map(Pool::size)), ..self.handlers }
+    }
+
+    pub(in crate::driver) fn tracks_for(&self) -> Option<Duration> {
+        self.controls.track
+    }
+
+    /// The plan of a consumer of tasks. `table_for` adapts the subscription to the table that it returns.
+    #[cfg(feature = "serde")]
+    pub(in crate::driver::client) fn task_plan(&self, table_for: impl FnOnce(&mut Sub) -> Table) -> Plan {
+        let mut group = self.clone();
+        if let Ok(mut sub) = self.sub(0) {
+            let table = table_for(&mut sub);
+            if table.is_named() && !self.topic.client().is_mutant(Mutant::TaskNameUnchecked) {
+                sub.dedupe = sub.dedupe.or(self.controls.track);
+            }
+            group.handlers.timeout = Some(sub.handler_timeout);
+            group.handlers.grace.get_or_insert(sub.handler_timeout);
+            (group.sub, group.controls.tasks) = (Ok(sub), Some(Arc::new(table)));
+        }
+        group.handlers.concurrency = self.pooled_handlers().concurrency.or(Some(TASKS_AT_ONCE));
+        group.run_plan()
     }
 
     pub(in crate::driver) fn names(&self) -> (&Topic, &str) {

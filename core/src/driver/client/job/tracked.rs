@@ -6,9 +6,10 @@ use core::task::Poll;
 
 use bytes::Bytes;
 
-use super::{Job, Reject};
+use super::{Job, Origin, Reject};
 use crate::driver::message::{ControlRequest, Note, ToDriver};
 use crate::driver::settings::Controlled;
+use crate::id::DeliveryId;
 use crate::topic::record::MAX_TEXT;
 
 impl Job {
@@ -28,12 +29,7 @@ impl Job {
     ///
     /// A [`Reject`] if the result is longer than 64 KiB. A handler that returns it with `?` dead-letters the message.
     pub fn set_result(&self, result: impl Into<Bytes>) -> Result<(), Reject> {
-        let result = result.into();
-        if result.len() > MAX_TEXT {
-            return Err(Reject(format!("the result has {} bytes, and at most {MAX_TEXT} are stored", result.len())));
-        }
-        self.note(Note::Result(result));
-        Ok(())
+        self.origin.set_result(self.delivery.delivery, result.into())
     }
 
     /// Resolves when work on this job should stop: it was [cancelled](crate::driver::Topic::cancel), or its
@@ -54,12 +50,17 @@ impl Job {
     pub fn is_cancelled(&self) -> bool {
         self.origin.is_interrupted(self.delivery.delivery)
     }
+}
 
-    fn note(&self, note: Note) {
-        if self.origin.controls.as_ref().is_some_and(Controlled::is_tracked) {
-            // If the driver has stopped, other consumers get the message.
-            let _ =
-                self.origin.inbox.push(ToDriver::Control(ControlRequest::Note(self.delivery.delivery, note).into()));
+impl Origin {
+    pub(in crate::driver::client) fn set_result(&self, delivery: DeliveryId, result: Bytes) -> Result<(), Reject> {
+        if result.len() > MAX_TEXT {
+            return Err(Reject(format!("the result has {} bytes, and at most {MAX_TEXT} are stored", result.len())));
         }
+        if self.controls.as_ref().is_some_and(Controlled::is_tracked) {
+            // If the driver has stopped, other consumers get the message.
+            let _ = self.inbox.push(ToDriver::Control(ControlRequest::Note(delivery, Note::Result(result)).into()));
+        }
+        Ok(())
     }
 }

@@ -48,25 +48,33 @@ pub(in crate::driver) fn runner<H: FnMut(Job, Stopping) -> F, F>(
     plan: Plan,
     mut handler: H,
 ) -> Run<Each<impl FnMut(Job) -> Cooperative<F> + use<H, F>>, Cooperative<F>> {
-    let start = move |job| {
-        let (stopper, stopping) = Stopping::pair();
-        Cooperative { handler: Box::pin(handler(job, stopping)), stopper, interruption: OnceLock::new() }
-    };
-    let mut run = Run::new(plan, Each(start));
-    run.handlers.cancel_with(Cooperative::interrupt);
-    run
+    let start = move |job| Cooperative::new(|stopping| Box::pin(handler(job, stopping)));
+    Run::new(plan, Each(start)).cancel_with(Cooperative::interrupt)
+}
+
+impl<W, F> Run<W, F> {
+    /// Makes the runner `interrupt` its handlers instead of dropping them.
+    pub(in crate::driver::client) fn cancel_with(mut self, interrupt: fn(&F, Verdict)) -> Self {
+        self.handlers.cancel_with(interrupt);
+        self
+    }
 }
 
 /// The future of one [`Group::run_cooperative`] handler. It appears only in return types.
-pub struct Cooperative<F> {
+pub struct Cooperative<F: ?Sized> {
     handler: Pin<Box<F>>,
     stopper: Stopper,
     /// The verdict that dropping the handler would have had.
     interruption: OnceLock<Verdict>,
 }
 
-impl<F> Cooperative<F> {
-    fn interrupt(&self, verdict: Verdict) {
+impl<F: ?Sized> Cooperative<F> {
+    pub(in crate::driver::client) fn new(handler: impl FnOnce(Stopping) -> Pin<Box<F>>) -> Self {
+        let (stopper, stopping) = Stopping::pair();
+        Self { handler: handler(stopping), stopper, interruption: OnceLock::new() }
+    }
+
+    pub(in crate::driver::client) fn interrupt(&self, verdict: Verdict) {
         if let Verdict::Retry { .. } = self.interruption.get_or_init(|| verdict) {
             self.stopper.mark_timed_out();
         }
@@ -74,12 +82,13 @@ impl<F> Cooperative<F> {
     }
 }
 
-impl<F: Future<Output: IntoVerdict>> Future for Cooperative<F> {
+impl<F: Future<Output: IntoVerdict> + ?Sized> Future for Cooperative<F> {
     type Output = Verdict;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Verdict> {
         let verdict = ready!(self.handler.as_mut().poll(cx)).into_verdict();
         Poll::Ready(match (verdict, self.interruption.take()) {
+            (Verdict::Retry { reason, after: None }, Some(verdict)) if reason.is_empty() => verdict,
             // The handler's own error usually says only that it was told to stop.
             (Verdict::Retry { reason, after }, Some(Verdict::Retry { reason: timeout, .. })) => {
                 Verdict::Retry { reason: format!("{timeout}: {reason}").into(), after }

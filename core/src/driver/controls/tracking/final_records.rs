@@ -19,6 +19,7 @@ use crate::output::Delivery;
 use crate::sync::Arc;
 use crate::time::Mono;
 use crate::topic::record::TrackedState::{Cancelled, Dead, Done, Waiting};
+use crate::topic::run::is_reusable;
 
 /// The most bytes of results in one script.
 const BATCH_BYTES: usize = 1 << 20;
@@ -52,6 +53,7 @@ impl Batch {
             // If a failover undoes a success, deduplication skips the job instead of recording it again.
             if let Some(second) = first.source.spec.dedupe.and_then(|_| io.brokers.next_to(own)) {
                 let done = self.records.iter().filter(|record| record.state == Done);
+                let done = done.filter(|record| record.source.named_tasks().is_none() || is_reusable(record.id));
                 // The second broker has no record of the start.
                 let done: Vec<Update> = done.map(|record| Update { started: None, ..record.clone() }).collect();
                 if let Some(call) = super::write_call(&done, io) {
@@ -85,6 +87,9 @@ impl FinalRecords {
 
     /// Dead-letters and records a job that has arrived without an attempt left.
     pub(crate) fn dead_letter(&mut self, source: &Arc<GateSource>, delivery: &Delivery, io: &mut Io<'_>) {
+        if source.named_tasks().is_some() {
+            io.engine.discount_attempt(delivery.delivery);
+        }
         if io.engine.settle(io.now, delivery.delivery, Verdict::Reject { reason: "deliveries".into() }, false).is_ok() {
             let (attempt, text) = (delivery.attempt - 1, "the delivery limit was reached".into());
             self.queued.extend(Update::of(source, delivery, Dead).map(|of| Update { attempt, text, ..of }));

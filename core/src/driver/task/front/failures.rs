@@ -1,4 +1,4 @@
-//! Limits the rate of the warnings that can occur for every message: `handler_failed`, `dead_lettered` and `verdict_ignored`.
+//! Limits the rate of the warnings that can occur for every message, such as `handler_failed` and `dead_lettered`.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -60,6 +60,8 @@ impl Failures {
             let summary = match code {
                 "dead_lettered" => format!("{suppressed} more job(s) of {source} became dead letters"),
                 "verdict_ignored" => format!("{suppressed} more verdict(s) on {source} had no effect"),
+                "task_unknown" => format!("{suppressed} more {source} were postponed"),
+                "result_not_stored" => format!("{suppressed} more {source} are done without their results"),
                 _ => format!("handler of {source} failed {suppressed} more time(s)"),
             };
             Diagnostic::warning(code, format!("{summary}, last with: {last_reason}"))

@@ -46,7 +46,8 @@ struct Watched {
 
 struct Timeouts {
     count: u32,
-    last: Mono,
+    /// Until when the last one shows that handlers are running.
+    until: Mono,
 }
 
 impl HandlerWatch {
@@ -75,13 +76,19 @@ impl HandlerWatch {
     }
 
     /// Records a timeout. Returns a warning unless there is a recent one.
-    pub(super) fn on_timeout(&mut self, sub: SubId, job: Option<&JobName>, now: Mono) -> Option<Diagnostic> {
+    pub(super) fn on_timeout(
+        &mut self,
+        sub: SubId,
+        job: Option<&JobName>,
+        timeout: Duration,
+        now: Mono,
+    ) -> Option<Diagnostic> {
         let watched = self.subscriptions.get_mut(&sub)?;
-        let timeouts = self.timeouts.entry(sub).or_insert(Timeouts { count: 0, last: now });
-        *timeouts = Timeouts { count: timeouts.count.saturating_add(1), last: now };
+        let timeouts = self.timeouts.entry(sub).or_insert(Timeouts { count: 0, until: now });
+        *timeouts = Timeouts { count: timeouts.count.saturating_add(1), until: now + timeout + MARGIN };
         watched.unreported = watched.unreported.saturating_add(1);
         watched.warnings.admit(now).then(|| {
-            let (source, timeout) = (&watched.source, watched.limit.saturating_sub(MARGIN));
+            let source = &watched.source;
             let job = job.map(|name| format!(" ({name})")).unwrap_or_default();
             let message = match core::mem::take(&mut watched.unreported) {
                 1 => format!("a handler of {source}{job} timed out after {timeout:?}"),
@@ -106,12 +113,12 @@ impl HandlerWatch {
         }
     }
 
-    /// Why handlers are not healthy. `timed_out` gives the earliest timeout of a subscription's running handlers, where a
-    /// later report of progress takes the place of the timeout.
+    /// Why handlers are not healthy. `timed_out` gives the deadline and the timeout of a subscription's most overdue handler,
+    /// where a later report of progress takes the place of the deadline.
     pub(super) fn reasons(
         &mut self,
         now: Mono,
-        timed_out: impl Fn(SubId) -> Option<Mono>,
+        timed_out: impl Fn(SubId) -> Option<(Mono, Duration)>,
     ) -> Vec<(HealthStatus, Diagnostic)> {
         let mut reasons = Vec::new();
         for (sub, watched) in &mut self.subscriptions {
@@ -151,9 +158,9 @@ impl Watched {
     }
 
     /// A handler on a blocking thread cannot be cancelled, and keeps its message.
-    fn check_returned(&self, timed_out: Mono, now: Mono) -> Option<Diagnostic> {
+    fn check_returned(&self, (timed_out, timeout): (Mono, Duration), now: Mono) -> Option<Diagnostic> {
         let overdue = now.since(timed_out);
-        (overdue > self.limit).then(|| {
+        (overdue > timeout.saturating_add(MARGIN)).then(|| {
             let message = format!(
                 "a handler of {} has not returned {} s after its timeout or last progress",
                 self.source,
@@ -167,7 +174,7 @@ impl Watched {
 
     /// Without a recent timeout, no handler is known to be running, so the subscription may be merely idle.
     fn check_timeouts(&self, timeouts: &Timeouts, now: Mono) -> Option<Diagnostic> {
-        (timeouts.count >= TIMEOUTS && now.since(timeouts.last) <= self.limit).then(|| {
+        (timeouts.count >= TIMEOUTS && now <= timeouts.until).then(|| {
             let message = format!("{} handlers of {} timed out, and none succeeded since", timeouts.count, self.source);
             Diagnostic::warning("handlers_stuck", message).with_remedy(TIMEOUT_REMEDY)
         })

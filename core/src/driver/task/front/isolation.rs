@@ -78,9 +78,14 @@ impl Front {
             isolation.deferred.push(delivery);
             return None;
         }
-        let is_at_risk = applies_to(engine, delivery.sub)
-            && engine.spec(delivery.sub).is_some_and(|spec| spec.is_last_attempt(delivery.attempt))
-            && engine.was_interrupted(delivery.delivery);
+        let is_last = match subscriber.tasks().filter(|table| table.is_named()) {
+            Some(table) => {
+                delivery.attempt >= FROM_ATTEMPT
+                    && table.rules_of(&delivery).is_some_and(|rules| rules.max_deliveries() == delivery.attempt)
+            }
+            None => engine.spec(delivery.sub).is_some_and(|spec| spec.is_last_attempt(delivery.attempt)),
+        };
+        let is_at_risk = applies_to(engine, delivery.sub) && is_last && engine.was_interrupted(delivery.delivery);
         let Some((name, _)) = engine.job(delivery.delivery).filter(|_| is_at_risk) else { return Some(delivery) };
         let message = format!("{name} of {} may have crashed a worker, and has one attempt left", subscriber.source());
         let remedy = "this worker starts no other job until that attempt ends";
@@ -107,7 +112,7 @@ impl Front {
         let is_alone = engine.messages_in_flight() <= 1 + blocked + isolation.deferred.len();
         let is_due = isolation.deadline().is_some_and(|at| at <= now.mono);
         let subscriber = self.subscribers.get_mut(isolation.job.sub).filter(|of| !of.is_leaving());
-        match (isolation.phase, subscriber.map(|of| of.handler_timeout())) {
+        match (isolation.phase, subscriber.map(|of| of.timeout_of(&isolation.job))) {
             _ if !engine.is_in_flight(id) => self.end_isolation(engine, now),
             (Phase::Waiting(_), Some(_)) if is_alone || is_due => {
                 isolation.phase = engine.set_counted(now, id, true).map_or(Phase::Counted, Phase::Counting);

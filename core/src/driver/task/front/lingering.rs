@@ -1,7 +1,8 @@
-//! The handlers of runners that the engine no longer times: they have settled their message, or have timed out and cannot
-//! be cancelled. A runner's verdict on the delivery shows that the handler has returned.
+//! The handlers of runners that the engine does not time: they have settled their message, have timed out and cannot be
+//! cancelled, or have the shorter timeout of a task. A runner's verdict on the delivery shows that the handler has returned.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use core::time::Duration;
 
 use crate::id::{DeliveryId, SubId};
 use crate::time::Mono;
@@ -16,28 +17,39 @@ pub(super) struct Lingering {
 #[derive(Clone, Copy)]
 struct Handler {
     sub: SubId,
+    timeout: Duration,
     deadline: Mono,
     has_settled: bool,
 }
 
 impl Lingering {
-    /// Adds a handler that has settled its message and times out at `deadline`, unless it already has.
-    pub(super) fn on_settled(&mut self, sub: SubId, delivery: DeliveryId, deadline: Mono) {
-        let handler = self.handlers.entry(delivery).or_insert_with(|| {
-            self.deadlines.insert((deadline, delivery));
-            Handler { sub, deadline, has_settled: true }
+    /// Adds a handler that times out after `timeout`, unless it already has a deadline.
+    pub(super) fn on_started(&mut self, sub: SubId, delivery: DeliveryId, timeout: Duration, now: Mono) {
+        self.handlers.entry(delivery).or_insert_with(|| {
+            self.deadlines.insert((now + timeout, delivery));
+            Handler { sub, timeout, deadline: now + timeout, has_settled: false }
         });
-        handler.has_settled = true;
     }
 
-    pub(super) fn on_overdue(&mut self, sub: SubId, delivery: DeliveryId, now: Mono) {
-        self.handlers.entry(delivery).or_insert(Handler { sub, deadline: now, has_settled: false });
+    /// Like [`on_started`](Self::on_started), for a handler that has settled its message.
+    pub(super) fn on_settled(&mut self, sub: SubId, delivery: DeliveryId, timeout: Duration, now: Mono) {
+        self.on_started(sub, delivery, timeout, now);
+        self.handlers.entry(delivery).and_modify(|handler| handler.has_settled = true);
+    }
+
+    /// Returns the timeout that the handler has exceeded: its own, or else the `timeout` of its subscription.
+    pub(super) fn on_overdue(&mut self, sub: SubId, delivery: DeliveryId, timeout: Duration, now: Mono) -> Duration {
+        self.handlers.entry(delivery).or_insert(Handler { sub, timeout, deadline: now, has_settled: false }).timeout
+    }
+
+    pub(super) fn has(&self, delivery: DeliveryId) -> bool {
+        self.handlers.contains_key(&delivery)
     }
 
     /// Counts a handler that has timed out as stuck only from now on.
     pub(super) fn on_progress(&mut self, delivery: DeliveryId, now: Mono) {
         if let Some(handler) = self.handlers.get_mut(&delivery).filter(|handler| !handler.has_settled) {
-            handler.deadline = now;
+            handler.deadline = handler.deadline.max(now);
         }
     }
 
@@ -74,8 +86,9 @@ impl Lingering {
         Some((self.handlers.get(&delivery)?.sub, delivery))
     }
 
-    /// The earliest timeout of a subscription's handlers.
-    pub(super) fn earliest_of(&self, sub: SubId) -> Option<Mono> {
-        self.handlers.values().filter(|handler| handler.sub == sub).map(|handler| handler.deadline).min()
+    /// The deadline and the timeout of the handler of `sub` whose second timeout ends first.
+    pub(super) fn earliest_of(&self, sub: SubId) -> Option<(Mono, Duration)> {
+        let all = self.handlers.values().filter(|handler| handler.sub == sub).map(|of| (of.deadline, of.timeout));
+        all.min_by_key(|(deadline, timeout)| *deadline + *timeout)
     }
 }

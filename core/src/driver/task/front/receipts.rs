@@ -23,8 +23,10 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) fn new(broker: Option<BrokerId>, decision: &Decision) -> Self {
-        let needs_memory =
-            matches!(decision, Decision::Verdict(Verdict::Retry { .. } | Verdict::Reject { .. }) | Decision::Snooze(_));
+        let needs_memory = matches!(
+            decision,
+            Decision::Verdict(Verdict::Retry { .. } | Verdict::Reject { .. }) | Decision::Snooze { .. }
+        );
         Self { broker, needs_memory }
     }
 }

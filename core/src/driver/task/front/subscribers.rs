@@ -6,6 +6,7 @@ use core::time::Duration;
 
 use super::closing::Closing;
 use super::{Front, isolation};
+use crate::driver::client::tasks::table::Table;
 use crate::driver::inbox::Ticket;
 use crate::driver::message::{Completion, Decision, Note, Queue, UNSTARTED};
 use crate::driver::settings::Controlled;
@@ -23,6 +24,7 @@ pub(super) struct Subscriber {
     source: Arc<str>,
     kind: Kind,
     handler_timeout: Duration,
+    tasks: Option<Arc<Table>>,
     queue: Arc<Queue>,
     deliveries: Vec<Delivery>,
     overdue: Vec<DeliveryId>,
@@ -51,6 +53,17 @@ impl Subscriber {
 
     pub(super) fn handler_timeout(&self) -> Duration {
         self.handler_timeout
+    }
+
+    pub(super) fn tasks(&self) -> Option<&Table> {
+        self.tasks.as_deref()
+    }
+
+    /// The timeout of a delivery's handler.
+    pub(super) fn timeout_of(&self, delivery: &Delivery) -> Duration {
+        self.tasks()
+            .and_then(|table| table.rules_of(delivery))
+            .map_or(self.handler_timeout, |rules| rules.handler_timeout)
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -99,6 +112,7 @@ impl Front {
         queue.opened(id);
         let (name, handler_timeout) = (source.describe(), source.handler_timeout());
         self.handlers.add(id, &name, &queue, handler_timeout);
+        let tasks = controls.as_ref().and_then(|controls| controls.settings.tasks.clone());
         if let (Some(controls), Source::Topic(sub)) = (controls, &source) {
             self.gates(engine, now.mono).add(engine, (id, sub.clone()), controls, (Arc::clone(&queue), prefetch));
         }
@@ -111,11 +125,12 @@ impl Front {
         if isolation::applies_to(engine, id) {
             engine.count_last_attempt_later(id);
         }
-        self.troubles.add(engine, id, &source);
+        self.troubles.add(engine, id, &source, tasks.is_some());
         let subscriber = Subscriber {
             source: name.into(),
             kind,
             handler_timeout,
+            tasks,
             queue,
             deliveries: Vec::new(),
             overdue: Vec::new(),
@@ -226,13 +241,12 @@ impl Front {
 
     /// Tells the runner to cancel a handler.
     pub(super) fn on_overdue(&mut self, engine: &Engine, sub: SubId, delivery: DeliveryId, now: Mono) {
+        let Some(subscriber) = self.subscribers.get_mut(sub) else { return };
+        let timeout = self.lingering.on_overdue(sub, delivery, subscriber.handler_timeout, now);
         let job = engine.job(delivery).map(|(name, _)| name);
-        self.handlers.on_timeout(sub, job, now).iter().for_each(|warning| self.reporter.report(warning));
-        if let Some(subscriber) = self.subscribers.get_mut(sub) {
-            self.lingering.on_overdue(sub, delivery, now);
-            subscriber.overdue.push(delivery);
-            self.touched.push(sub);
-        }
+        self.handlers.on_timeout(sub, job, timeout, now).iter().for_each(|warning| self.reporter.report(warning));
+        subscriber.overdue.push(delivery);
+        self.touched.push(sub);
     }
 
     pub(super) fn on_progress(&mut self, engine: &Engine, delivery: DeliveryId, percent: u8, now: Mono) {

@@ -45,6 +45,8 @@ pub(super) struct Troubles {
 struct Trouble {
     source: String,
     is_exclusive: bool,
+    /// Whether failures slow the subscription.
+    slows: bool,
     brake: Brake,
     retried: RetriedKeys,
     mark: SuccessMark,
@@ -89,11 +91,13 @@ impl Troubles {
         Self { all: BTreeMap::new(), slows_when_failing, requests: BTreeMap::new(), deadline: Mono::NEVER }
     }
 
-    pub(super) fn add(&mut self, engine: &Engine, sub: SubId, source: &Source) {
+    pub(super) fn add(&mut self, engine: &Engine, sub: SubId, source: &Source, has_tasks: bool) {
         self.slows_when_failing &= !engine.is_mutant(Mutant::FailingWorkerKeepsSpeed);
         let trouble = Trouble {
             source: source.describe(),
             is_exclusive: matches!(source, Source::Topic(spec) if spec.mode == Mode::Partitioned),
+            // One failing task must not delay the others.
+            slows: self.slows_when_failing && !has_tasks,
             brake: Brake::new(if let Source::Service(_) = source { LONGEST_PAUSE_OF_SERVICE } else { LONGEST_PAUSE }),
             retried: RetriedKeys::None,
             mark: SuccessMark::default(),
@@ -127,7 +131,7 @@ impl Troubles {
 
 impl Trouble {
     /// Returns a warning if the worker's state has changed.
-    fn on_decision(&mut self, decision: &Decision, slows: bool, now: Mono) -> Option<Diagnostic> {
+    fn on_decision(&mut self, decision: &Decision, now: Mono) -> Option<Diagnostic> {
         let has_run = !matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Release { .. }));
         if has_run && mem::take(&mut self.is_unable) {
             self.brake.lift();
@@ -136,14 +140,14 @@ impl Trouble {
             Decision::Verdict(Verdict::Done | Verdict::Answer(_)) => {
                 self.brake.on_success();
                 self.retried = RetriedKeys::None;
-                if slows {
+                if self.slows {
                     self.mark.on_success();
                 }
                 self.report.take()?;
                 Some(Diagnostic::warning("recovered", format!("the handler of {} works again", self.source)))
             }
             // A handler that chooses the delay has expected the failure.
-            Decision::Verdict(Verdict::Retry { reason, after: None }) if slows => {
+            Decision::Verdict(Verdict::Retry { reason, after: None }) if self.slows => {
                 self.brake.on_failure(!self.is_exclusive, now);
                 self.mark.on_failure();
                 if self.brake.is_failing() {
@@ -213,7 +217,7 @@ impl Front {
         if is_failed_trial {
             trouble.has_released = !is_repeat;
         }
-        if let Some(warning) = trouble.on_decision(&decision, self.troubles.slows_when_failing, now.mono) {
+        if let Some(warning) = trouble.on_decision(&decision, now.mono) {
             self.reporter.report(&warning);
         }
         // Most successes change nothing.
@@ -225,7 +229,7 @@ impl Front {
         let is_snoozed = is_repeat
             && !engine.was_interrupted(delivery)
             && self.subscribers.get_mut(sub).is_some_and(|of| of.kind() == Kind::Topic);
-        if is_snoozed { Decision::Snooze(Duration::ZERO) } else { decision }
+        if is_snoozed { Decision::Snooze { after: Duration::ZERO, reason: "".into() } } else { decision }
     }
 
     /// Keeps a last attempt until an untested worker knows whether another has just succeeded. Returns any other delivery.
@@ -236,7 +240,7 @@ impl Front {
         let is_last = engine.spec(sub).is_some_and(|spec| spec.is_last_attempt(delivery.attempt));
         // The size is 0 until the first claim scan.
         let may_have_peers = !trouble.is_exclusive && engine.group_size(sub) != 1;
-        if !(is_last && may_have_peers && trouble.brake.is_untested() && self.troubles.slows_when_failing) {
+        if !(is_last && may_have_peers && trouble.brake.is_untested() && trouble.slows) {
             return Some(delivery);
         }
         trouble.mark.watch(now.mono);

@@ -65,7 +65,7 @@ impl Front {
     /// Gives a handler that settles its message a new timeout, because the engine forgets the delivery.
     fn on_handler_decided(&mut self, engine: &Engine, now: Mono, delivery: DeliveryId, source: &str) {
         match engine.origin(delivery).and_then(|(sub, _)| Some((sub, self.subscribers.get_mut(sub)?))) {
-            Some((sub, subscriber)) => self.lingering.on_settled(sub, delivery, now + subscriber.handler_timeout()),
+            Some((sub, subscriber)) => self.lingering.on_settled(sub, delivery, subscriber.handler_timeout(), now),
             None => {
                 let cause = "the job was settled after its handler had returned or been cancelled; settle it in the handler, \
                              or use `subscribe`";
@@ -84,7 +84,11 @@ impl Front {
                     self.warn_about(sub, |source| ignored(source, None, &cause), now.mono);
                 }
                 (Verdict::Retry { reason, after: None } | Verdict::Reject { reason }, _) => {
-                    if let Some((sub, _)) = engine.origin(delivery) {
+                    // The dispatcher reports the failure of a task, with its name.
+                    let sub = engine.origin(delivery).map(|(sub, _)| sub);
+                    if let Some(sub) =
+                        sub.filter(|sub| self.subscribers.get_mut(*sub).is_some_and(|of| of.tasks().is_none()))
+                    {
                         self.warn_about(sub, |source| failed(source, engine.job(delivery), reason), now.mono);
                     }
                 }
@@ -121,7 +125,7 @@ impl Front {
                 self.handlers.on_verdict(engine, delivery, &Verdict::Done);
                 engine.skip_cancelled(now, delivery, confirm)
             }
-            Decision::Snooze(after) => engine.snooze(now, delivery, after, confirm),
+            Decision::Snooze { after, reason } => engine.snooze_for(now, delivery, (after, reason), confirm),
             Decision::Pause(_) => engine.settle(now, delivery, UNSTARTED, confirm),
         }
     }

@@ -4,8 +4,10 @@ use std::any::Any;
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use flota_tokio::{Error, ErrorKind};
+use flota_tokio::{Error, ErrorKind, TaskError};
 use serde::{Serialize, Serializer};
+
+use crate::Dialect;
 
 /// An error for the host. Its JSON is `[code, message, may have taken effect]`.
 ///
@@ -56,6 +58,13 @@ impl Failure {
 
     pub(crate) fn of(error: &Error, message: String) -> Self {
         Self { code: error.kind().code(), message, may_have_taken_effect: error.may_have_taken_effect() }
+    }
+
+    /// The message of a task that has no result may quote its handler, and so is not translated.
+    pub(crate) fn of_task(error: &TaskError, dialect: Dialect) -> Self {
+        let (message, may_have_taken_effect) = (error.to_string(), error.status().is_some());
+        let message = if may_have_taken_effect { message } else { dialect.translate(&message) };
+        Self { code: error.kind().code(), message, may_have_taken_effect }
     }
 
     pub(crate) fn panicked(payload: &(dyn Any + Send)) -> Self {

@@ -25,6 +25,8 @@ pub enum Outcome {
     Retry(String, Option<Duration>),
     /// It refused the message for this reason, or could not decode it.
     Reject(String),
+    /// It does not know the task's name or arguments, for this reason.
+    Unreadable(String),
     /// It postponed its job.
     Snooze(Duration),
     /// It will not finish, because its runner or its process is ending.
@@ -42,7 +44,7 @@ impl Outcome {
         match self {
             Self::Done(_) => Verdict::Done,
             Self::Retry(reason, after) => Verdict::Retry { reason: reason.into(), after },
-            Self::Reject(reason) => Verdict::Reject { reason: reason.into() },
+            Self::Reject(reason) | Self::Unreadable(reason) => Verdict::Reject { reason: reason.into() },
             Self::Release { has_begun } => Verdict::Release { started: has_begun },
             Self::Snooze(_) | Self::Blocked => Verdict::Release { started: false },
         }

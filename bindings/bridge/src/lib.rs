@@ -22,6 +22,7 @@ mod options;
 mod runners;
 mod sends;
 mod shared;
+mod task_sets;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ pub use handlers::Outcome;
 pub use listeners::Listener;
 pub use runners::{Group, Recurring};
 pub use sends::Destination;
+pub use task_sets::{Task, Tasks};
 
 /// Identifies a request, a runner or one call of a handler. Never reused within a [`Bridge`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use flota_tokio::topic::TASK_HEADER;
 use flota_tokio::{Error, ErrorKind, Job, Message, Pool, Stopper, Stopping, Verdict};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -21,7 +22,7 @@ use crate::{Bridge, Destination, Failure, Token};
 const RESPONSE: Duration = Duration::from_millis(500);
 
 /// A consumer's settings, with its grace period if the host has set one.
-pub struct Group(pub(crate) flota_tokio::Group, Option<Duration>);
+pub struct Group(pub(crate) flota_tokio::Group, pub(crate) Option<Duration>);
 
 /// A recurring job, with the key and the headers of its messages.
 pub struct Recurring(flota_tokio::Recurring, Message);
@@ -41,10 +42,10 @@ impl Bridge {
         Fields::read(self.shared.dialect, options, consuming::pool)
     }
 
-    /// Starts a consumer. The details of a job are `[id, key, headers, attempt, partition, fence, is last attempt]`.
+    /// Starts a consumer. The details of a job are `[id, key, headers, attempt, partition, fence, is last attempt, task]`.
     pub fn consume(&self, Group(group, grace): &Group) -> Result<Token, Failure> {
         let (shared, runner) = (Arc::clone(&self.shared), self.shared.token());
-        let run = group.run_cooperative(move |job, stopping| handle(Arc::clone(&shared), runner, job, stopping));
+        let run = group.run_cooperative(move |job, stopping| handle(Arc::clone(&shared), runner, job, stopping, false));
         self.start(runner, Role::Consumer, *grace, run.stopper(), run)
     }
 
@@ -106,12 +107,13 @@ impl Bridge {
     }
 }
 
-async fn handle(shared: Arc<Shared>, runner: Token, job: Job, stopping: Stopping) -> Verdict {
+pub(crate) async fn handle(shared: Arc<Shared>, runner: Token, job: Job, stopping: Stopping, is_task: bool) -> Verdict {
     let job = Arc::new(job);
     let fence = job.fence().map(|fence| (&*fence.scope.store, fence.token.to_string()));
     let key = job.key().map(String::from_utf8_lossy);
-    let details =
-        (job.id(), key, text_headers(job.headers()), job.attempt(), job.partition(), fence, job.is_last_attempt());
+    let (headers, is_last) = (text_headers(job.headers()), job.is_last_attempt());
+    let task = is_task.then(|| job.header_str(TASK_HEADER).unwrap_or_default());
+    let details = (job.id(), key, headers, job.attempt(), job.partition(), fence, is_last, task);
     let outcome =
         Offer::new(&shared, runner, Some(Arc::clone(&job)), details, job.body()).outcome(Some(stopping)).await;
     let job = Arc::into_inner(job).expect("the offer has ended");
@@ -123,6 +125,7 @@ async fn handle(shared: Arc<Shared>, runner: Token, job: Job, stopping: Stopping
                 shared.events.push(Kind::Log, Token(0), warning("result_not_stored", &message), b"");
             }
         }
+        Outcome::Unreadable(why) if is_task => return Box::pin(job.unreadable(why.clone())).await,
         Outcome::Snooze(after) => drop(job.snooze(*after)),
         Outcome::Blocked => drop(job.release_and_pause(BLOCKED)),
         _ => {}

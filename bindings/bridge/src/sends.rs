@@ -24,24 +24,38 @@ const PENDING_BYTES: u64 = 256 << 20;
 /// A closing client polls its backlog, so that sends need not announce their end.
 const POLL: Duration = Duration::from_millis(2);
 
-/// A topic, an existing stream or a broadcast channel.
+/// A topic, an existing stream, a task or a broadcast channel.
 pub struct Destination(Arc<Target>);
 
 enum Target {
     Topic(Topic),
     Channel(Broadcast),
+    /// The topic of a set, for one task. Its unique names get its name as a prefix if it `has_own_names`.
+    Task {
+        topic: Topic,
+        name: Box<str>,
+        has_own_names: bool,
+    },
 }
 
 impl Target {
     async fn send(&self, message: Message) -> Result<Stored, Error> {
         match self {
-            Self::Topic(topic) => topic.send(message).await,
+            Self::Topic(topic) | Self::Task { topic, .. } => topic.send(message).await,
             Self::Channel(channel) => channel.publish(message).await,
         }
     }
 }
 
 impl Destination {
+    pub(crate) fn of_topic(topic: Topic) -> Self {
+        Self(Arc::new(Target::Topic(topic)))
+    }
+
+    pub(crate) fn of_task(topic: Topic, name: &str, has_own_names: bool) -> Self {
+        Self(Arc::new(Target::Task { topic, name: name.into(), has_own_names }))
+    }
+
     pub(crate) fn topic(&self) -> Result<&Topic, Failure> {
         if let Target::Topic(topic) = &*self.0 { Ok(topic) } else { Err(Failure::invalid("expected a topic")) }
     }
@@ -102,7 +116,7 @@ impl Bridge {
         self.query(async move |_| {
             room.unfinished = messages.len();
             let results = match &*target {
-                Target::Topic(topic) => topic.send_all(messages).await,
+                Target::Topic(topic) | Target::Task { topic, .. } => topic.send_all(messages).await,
                 Target::Channel(channel) => channel.publish_all(messages).await,
             };
             let results = results.into_iter().map(|result| room.finish(result).unwrap_or_else(Sent::Failed));
@@ -137,11 +151,16 @@ impl Bridge {
     }
 
     fn message(&self, to: &Destination, body: Bytes, options: &str) -> Result<Message, Failure> {
-        if options.is_empty() {
-            return Ok(Message::new(body));
-        }
-        let read = if matches!(*to.0, Target::Topic(_)) { sending::message } else { sending::labels };
-        Fields::read(self.shared.dialect, options, |fields| read(fields, Message::new(body)))
+        let message = Message::new(body);
+        let message = match options {
+            "" => message,
+            _ => Fields::read(self.shared.dialect, options, |fields| match &*to.0 {
+                Target::Channel(_) => sending::labels(fields, message),
+                Target::Task { name, has_own_names: true, .. } => sending::message(fields, message, Some(name)),
+                _ => sending::message(fields, message, None),
+            })?,
+        };
+        Ok(if let Target::Task { name, .. } = &*to.0 { message.of_task(name) } else { message })
     }
 }
 

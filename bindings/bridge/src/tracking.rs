@@ -14,8 +14,7 @@ impl Bridge {
     /// `wait_options`, it first waits for a final state.
     pub fn status(&self, group: &Group, id: &str, wait_options: Option<&str>) -> Result<Token, Failure> {
         let (group, id) = (group.0.clone(), id.parse().map_err(Failure::invalid)?);
-        let timeout = |fields: &mut Fields| Ok(fields.of_host("signal").duration("timeout")?.unwrap_or(WAIT_TIMEOUT));
-        let timeout = wait_options.map(|options| Fields::read(self.shared.dialect, options, timeout)).transpose()?;
+        let timeout = wait_options.map(|options| self.timeout(options)).transpose()?;
         self.query(async move |shared| {
             let status = match timeout {
                 Some(timeout) => group.wait(id, timeout).await,
@@ -41,5 +40,11 @@ impl Bridge {
             Ok(_) => Ok("marked"),
             Err(error) => Err(shared.failure(&error)),
         })
+    }
+
+    /// Reads the options of a wait.
+    pub(crate) fn timeout(&self, options: &str) -> Result<Duration, Failure> {
+        let timeout = |fields: &mut Fields| Ok(fields.of_host("signal").duration("timeout")?.unwrap_or(WAIT_TIMEOUT));
+        Fields::read(self.shared.dialect, options, timeout)
     }
 }

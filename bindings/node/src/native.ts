@@ -26,14 +26,21 @@ export interface NativeClient {
   pool(options: string): Handle<'pool'>;
   group(topic: Destination, name: string, options: string, pool: Handle<'pool'> | undefined): Handle<'group'>;
   recurring(topic: Destination, name: string, options: string): Handle<'recurring'>;
+  tasks(name: string, options: string, pool: Handle<'pool'> | undefined): Handle<'tasks'>;
+  task(tasks: Handle<'tasks'>, name: string, options: string): Handle<'task'>;
+  taskSender(tasks: Handle<'tasks'>, name: string): Destination;
   send(to: Destination, body: Body, options: string | undefined): Token;
   sendAll(to: Destination, bodies: Body[], options: string[]): Token;
   call(service: Handle<'service'>, body: Body, options: string): Token;
   status(group: Handle<'group'>, id: string, waitOptions: string | undefined): Token;
   cancel(topic: Destination, id: string): Token;
+  taskStatus(tasks: Handle<'tasks'>, id: string, waitOptions: string | undefined): Token;
+  taskCancel(tasks: Handle<'tasks'>, id: string): Token;
+  taskResult(tasks: Handle<'tasks'>, id: string, options: string): Token;
   subscribe(channel: Destination, listener: NativeListener, options: string): Token;
   read(listener: NativeListener): Token;
   consume(group: Handle<'group'>): Token;
+  runTasks(tasks: Handle<'tasks'>, declared: Handle<'task'>[]): Token;
   serve(service: Handle<'service'>): Token;
   schedule(recurring: Handle<'recurring'>): Token;
   stop(runners: Token[]): Token;
@@ -42,6 +49,7 @@ export interface NativeClient {
   done(handler: Token, body: Body | undefined): void;
   retry(handler: Token, reason: string, afterMs: number | null): void;
   reject(handler: Token, reason: string): void;
+  unreadable(handler: Token, reason: string): void;
   snooze(handler: Token, afterMs: number): void;
 }
 

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use flota_core::driver::TaskOptions;
 use flota_tokio::{Group, Limit, Order, Pool, Retry, Service, Start};
 use serde_json::Value;
 
@@ -14,6 +15,22 @@ const HANDLERS: RangeInclusive<u32> = 1..=1_000_000;
 const SECOND_TO_YEAR: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(366 * 24 * 3_600);
 
 pub(crate) fn group(fields: &mut Fields, group: Group, pool: Option<&Pool>) -> Result<Group, Failure> {
+    let group = group
+        .task_defaults(attempts(fields)?)
+        .set(fields.choice("start", &[("oldest", Start::Oldest), ("now", Start::Now)])?, Group::start)
+        .set(fields.period("dedupe")?, Group::dedupe);
+    controls(fields, group, pool)
+}
+
+/// The options that each task can have for itself.
+pub(crate) fn attempts(fields: &mut Fields) -> Result<TaskOptions, Failure> {
+    let (retry_base, retry_cap) = fields.object("retry", backoff)?.unwrap_or_default();
+    let (max_deliveries, handler_timeout) = (fields.count("max_deliveries")?, fields.period("handler_timeout")?);
+    Ok(TaskOptions { max_deliveries, retry_base, retry_cap, handler_timeout })
+}
+
+/// The options of a group that a set of tasks has too, apart from its [`attempts`].
+pub(crate) fn controls(fields: &mut Fields, group: Group, pool: Option<&Pool>) -> Result<Group, Failure> {
     let orders = [("none", Order::None), ("key", Order::Key), ("partition", Order::Partition)];
     fields.exclusive("fair_by_key", "fair_by_header")?;
     let (order, partitioned) = (fields.choice("order", &orders)?, fields.flag("partitioned")?);
@@ -23,13 +40,8 @@ pub(crate) fn group(fields: &mut Fields, group: Group, pool: Option<&Pool>) -> R
         .set(fields.integer("concurrency", HANDLERS)?, Group::concurrency)
         .set(fields.integer("in_flight", HANDLERS)?, Group::in_flight)
         .set(fields.count("prefetch_bytes")?.map(u64::from), Group::prefetch_bytes)
-        .set(fields.choice("start", &[("oldest", Start::Oldest), ("now", Start::Now)])?, Group::start)
-        .set(fields.period("handler_timeout")?, Group::handler_timeout)
         .set(fields.duration_in("claim_after", SECOND_TO_YEAR, "from 1 s to a year")?, Group::claim_after)
         .set(fields.period("claim_period")?, Group::claim_period)
-        .set(fields.count("max_deliveries")?, Group::max_deliveries)
-        .set(fields.object("retry", backoff)?, |group, (base, cap)| group.retry(base, cap))
-        .set(fields.period("dedupe")?, Group::dedupe)
         .enable(partitioned, Group::partitioned)
         .set(order, Group::order)
         .set(on_retry, Group::on_retry)
@@ -53,13 +65,13 @@ pub(crate) fn group(fields: &mut Fields, group: Group, pool: Option<&Pool>) -> R
     }
 }
 
-/// A missing bound has the default of [`Group::retry`], or the value of the other if that is beyond the default.
-fn backoff(fields: &mut Fields) -> Result<(Duration, Duration), Failure> {
-    let (base, cap) = (fields.duration("base")?, fields.duration("cap")?);
-    let base = base.unwrap_or(Duration::from_secs(1).min(cap.unwrap_or(Duration::MAX)));
-    match cap.unwrap_or(Duration::from_secs(300).max(base)) {
-        cap if cap < base => Err(Failure::invalid("the option retry.cap must not be below retry.base")),
-        cap => Ok((base, cap)),
+/// A missing bound keeps its default, or gets the value of the other if that is beyond the default.
+fn backoff(fields: &mut Fields) -> Result<(Option<Duration>, Option<Duration>), Failure> {
+    match (fields.duration("base")?, fields.duration("cap")?) {
+        (Some(base), Some(cap)) if cap < base => {
+            Err(Failure::invalid("the option retry.cap must not be below retry.base"))
+        }
+        bounds => Ok(bounds),
     }
 }
 

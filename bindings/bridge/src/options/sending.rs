@@ -4,7 +4,7 @@ use flota_tokio::topic::{BadName, MAX_PARTITIONS, is_name};
 use flota_tokio::{Broadcast, ErrorKind, Message, Overflow, Policy, Recurring, Retention, Schedule, Topic, Trace};
 use serde_json::Value;
 
-use super::{Builder, Fields};
+use super::{Builder, Field, Fields};
 use crate::Failure;
 
 pub(crate) fn name(name: &str) -> Result<&str, Failure> {
@@ -19,14 +19,20 @@ pub(crate) fn content_type(fields: &mut Fields) -> Result<&'static str, Failure>
 }
 
 pub(crate) fn topic(fields: &mut Fields, topic: Topic) -> Result<Topic, Failure> {
+    Ok(storage(fields, topic)?
+        .set(fields.period("debounce")?, Topic::debounce)
+        .set(fields.text("body_field")?.as_deref(), Topic::body_field))
+}
+
+/// The options of a topic that a set of tasks has too.
+pub(crate) fn storage(fields: &mut Fields, topic: Topic) -> Result<Topic, Failure> {
     let policies = [("at-least-once", Policy::AtLeastOnce), ("at-most-once", Policy::AtMostOnce)];
-    let topic = topic
+    Ok(topic
         .set(fields.integer("partitions", 1..=MAX_PARTITIONS)?, Topic::partitions)
         .set(fields.integer("replicas", 0..=100)?, Topic::replicas)
-        .set(fields.period("debounce")?, Topic::debounce)
         .set(fields.choice("policy", &policies)?, Topic::policy)
-        .set(fields.duration("wait")?, Topic::wait);
-    stream(fields, topic)
+        .set(fields.duration("wait")?, Topic::wait)
+        .set(fields.object("retention", retention)?, Topic::retention))
 }
 
 pub(crate) fn stream(fields: &mut Fields, topic: Topic) -> Result<Topic, Failure> {
@@ -50,7 +56,8 @@ pub(crate) fn channel(fields: &mut Fields, channel: Broadcast) -> Result<Broadca
         .set(fields.choice("overflow", &overflows)?, Broadcast::overflow))
 }
 
-pub(crate) fn message(fields: &mut Fields, message: Message) -> Result<Message, Failure> {
+/// The unique name of a `task` is its own.
+pub(crate) fn message(fields: &mut Fields, message: Message, task: Option<&str>) -> Result<Message, Failure> {
     fields.exclusive("delay", "at")?;
     fields.exclusive("expires", "expires_at")?;
     fields.exclusive("id", "unique")?;
@@ -60,7 +67,10 @@ pub(crate) fn message(fields: &mut Fields, message: Message) -> Result<Message, 
         .set(fields.period("expires")?, Message::expires)
         .set(fields.time("expires_at")?, Message::expires_at)
         .set(fields.parse("id", "a UUID", |id| id.as_str()?.parse().ok())?, Message::id)
-        .set(fields.text("unique")?, Message::unique))
+        .set(fields.text("unique")?, |message, name| match task {
+            Some(task) => message.unique_in_task(task, &name),
+            None => message.unique(name),
+        }))
 }
 
 /// The key and the headers, which every kind of message can have.
@@ -86,14 +96,20 @@ pub(crate) fn headers(fields: &mut Fields) -> Result<Vec<(String, String)>, Fail
 }
 
 pub(crate) fn recurring(fields: &mut Fields, topic: &Topic, schedule_name: &str) -> Result<Recurring, Failure> {
+    schedule(fields, topic, schedule_name)?.ok_or_else(|| fields.missing("every or cron"))
+}
+
+/// `None` without any option of a schedule.
+pub(crate) fn schedule(fields: &mut Fields, topic: &Topic, schedule_name: &str) -> Field<Recurring> {
     fields.exclusive("every", "cron")?;
     fields.exclusive("every", "zone")?;
     let (catch_up, no_overlap) = (fields.duration("catch_up")?, fields.flag("no_overlap")?);
     let schedule = match (fields.period("every")?, fields.text("cron")?, fields.text("zone")?) {
         (Some(period), ..) => Schedule::every(period),
         (_, Some(expression), zone) => Schedule::cron(&expression, zone.as_deref().unwrap_or("UTC")),
+        (.., None) if catch_up.is_none() && no_overlap != Some(true) => return Ok(None),
         _ => return Err(fields.missing("every or cron")),
     };
     let recurring = topic.recur(name(schedule_name)?, schedule.map_err(Failure::invalid)?).map_err(Failure::invalid)?;
-    Ok(recurring.set(catch_up, Recurring::catch_up).enable(no_overlap, Recurring::no_overlap))
+    Ok(Some(recurring.set(catch_up, Recurring::catch_up).enable(no_overlap, Recurring::no_overlap)))
 }

@@ -9,7 +9,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use flota_bridge::{
-    Bridge, Bytes, Destination, Dialect, Failure, Group, MessageId, Outcome, Pool, Recurring, Service, Token, Trace,
+    Bridge, Bytes, Destination, Dialect, Failure, Group, MessageId, Outcome, Pool, Recurring, Service, Task, Tasks,
+    Token, Trace,
 };
 use napi::bindgen_prelude::{BufferSlice, Either, External, Function, Uint8ArraySlice};
 use napi::threadsafe_function::ThreadsafeFunctionCallMode;
@@ -124,6 +125,21 @@ impl Client {
     }
 
     #[napi]
+    pub fn tasks(&self, name: String, options: String, pool: Option<&External<Pool>>) -> Result<External<Tasks>> {
+        handle(|| self.0.tasks(&name, &options, pool.map(|pool| &**pool)))
+    }
+
+    #[napi]
+    pub fn task(&self, tasks: &External<Tasks>, name: String, options: String) -> Result<External<Task>> {
+        handle(|| self.0.task(tasks, &name, &options))
+    }
+
+    #[napi]
+    pub fn task_sender(&self, tasks: &External<Tasks>, name: String) -> Result<External<Destination>> {
+        handle(|| self.0.task_sender(tasks, &name))
+    }
+
+    #[napi]
     pub fn send(&self, to: &External<Destination>, body: Body, options: Option<String>) -> Result<f64> {
         request(|| self.0.send(to, bytes(body), options.as_deref().unwrap_or_default()))
     }
@@ -150,6 +166,21 @@ impl Client {
     }
 
     #[napi]
+    pub fn task_status(&self, tasks: &External<Tasks>, id: String, wait_options: Option<String>) -> Result<f64> {
+        request(|| self.0.status(&tasks.group(), &id, wait_options.as_deref()))
+    }
+
+    #[napi]
+    pub fn task_cancel(&self, tasks: &External<Tasks>, id: String) -> Result<f64> {
+        request(|| self.0.cancel(&tasks.topic(), &id))
+    }
+
+    #[napi]
+    pub fn task_result(&self, tasks: &External<Tasks>, id: String, options: String) -> Result<f64> {
+        request(|| self.0.task_result(tasks, &id, &options))
+    }
+
+    #[napi]
     pub fn subscribe(&self, channel: &External<Destination>, listener: &Listener, options: String) -> Result<f64> {
         request(|| self.0.subscribe(channel, &listener.0, &options))
     }
@@ -162,6 +193,11 @@ impl Client {
     #[napi]
     pub fn consume(&self, group: &External<Group>) -> Result<f64> {
         request(|| self.0.consume(group))
+    }
+
+    #[napi]
+    pub fn run_tasks(&self, tasks: &External<Tasks>, declared: Vec<&External<Task>>) -> Result<f64> {
+        request(|| self.0.run_tasks(tasks, &declared.into_iter().map(|task| &**task).collect::<Vec<_>>()))
     }
 
     #[napi]
@@ -202,6 +238,11 @@ impl Client {
     #[napi(catch_unwind)]
     pub fn reject(&self, handler: f64, reason: String) {
         self.0.settle(token(handler), Outcome::Reject(reason));
+    }
+
+    #[napi(catch_unwind)]
+    pub fn unreadable(&self, handler: f64, reason: String) {
+        self.0.settle(token(handler), Outcome::Unreadable(reason));
     }
 
     #[napi(catch_unwind)]

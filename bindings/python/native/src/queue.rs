@@ -4,7 +4,7 @@ use std::any::Any;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use flota_bridge::{Bridge, Bytes, Dialect, Failure, Outcome, Token};
+use flota_bridge::{Bridge, Bytes, Dialect, Failure, Outcome, Tasks, Token};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
@@ -108,6 +108,22 @@ impl Queue {
         self.handle(|bridge| bridge.recurring(topic.get()?, name, options))
     }
 
+    fn tasks(&self, name: &str, options: &str, pool: Option<&Handle>) -> PyResult<Handle> {
+        self.handle(|bridge| bridge.tasks(name, options, pool.map(Handle::get).transpose()?))
+    }
+
+    fn django_tasks(&self, topic: &Handle, options: &str, pool: Option<&Handle>) -> PyResult<Handle> {
+        self.handle(|bridge| bridge.django_tasks(topic.get()?, options, pool.map(Handle::get).transpose()?))
+    }
+
+    fn task(&self, tasks: &Handle, name: &str, options: &str) -> PyResult<Handle> {
+        self.handle(|bridge| bridge.task(tasks.get()?, name, options))
+    }
+
+    fn task_sender(&self, tasks: &Handle, name: &str) -> PyResult<Handle> {
+        self.handle(|bridge| bridge.task_sender(tasks.get()?, name))
+    }
+
     fn send(&self, to: &Handle, body: &[u8], options: &str) -> PyResult<u64> {
         self.request(|bridge| bridge.send(to.get()?, Bytes::copy_from_slice(body), options))
     }
@@ -135,6 +151,27 @@ impl Queue {
         self.request(|bridge| bridge.cancel(topic.get()?, id))
     }
 
+    fn task_status(&self, tasks: &Handle, id: &str, wait_options: Option<&str>) -> PyResult<u64> {
+        self.request(|bridge| bridge.status(&tasks.get::<Tasks>()?.group(), id, wait_options))
+    }
+
+    fn task_cancel(&self, tasks: &Handle, id: &str) -> PyResult<u64> {
+        self.request(|bridge| bridge.cancel(&tasks.get::<Tasks>()?.topic(), id))
+    }
+
+    fn task_result(&self, tasks: &Handle, id: &str, options: &str) -> PyResult<u64> {
+        self.request(|bridge| bridge.task_result(tasks.get()?, id, options))
+    }
+
+    fn set_note(&self, tasks: &Handle, id: &str, text: &[u8], longer: f64) -> PyResult<u64> {
+        let longer = Duration::try_from_secs_f64(longer).unwrap_or_default();
+        self.request(|bridge| bridge.set_note(tasks.get()?, id, Bytes::copy_from_slice(text), longer))
+    }
+
+    fn note(&self, tasks: &Handle, id: &str) -> PyResult<u64> {
+        self.request(|bridge| bridge.note(tasks.get()?, id))
+    }
+
     fn subscribe(&self, channel: &Handle, listener: &Listener) -> PyResult<u64> {
         self.request(|bridge| bridge.subscribe(channel.get()?, listener.0.get()?, ""))
     }
@@ -145,6 +182,12 @@ impl Queue {
 
     fn consume(&self, group: &Handle) -> PyResult<u64> {
         self.request(|bridge| bridge.consume(group.get()?))
+    }
+
+    fn run_tasks(&self, tasks: &Handle, declared: Vec<PyRef<'_, Handle>>) -> PyResult<u64> {
+        self.request(|bridge| {
+            bridge.run_tasks(tasks.get()?, &declared.iter().map(|task| task.get()).collect::<Result<Vec<_>, _>>()?)
+        })
     }
 
     fn serve(&self, service: &Handle) -> PyResult<u64> {
@@ -178,6 +221,10 @@ impl Queue {
 
     fn reject(&self, handler: u64, reason: String) -> PyResult<()> {
         self.get(|bridge| bridge.settle(Token(handler), Outcome::Reject(reason)))
+    }
+
+    fn unreadable(&self, handler: u64, reason: String) -> PyResult<()> {
+        self.get(|bridge| bridge.settle(Token(handler), Outcome::Unreadable(reason)))
     }
 
     fn snooze(&self, handler: u64, after: f64) -> PyResult<()> {

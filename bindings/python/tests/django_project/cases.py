@@ -9,9 +9,10 @@ from datetime import timedelta
 from unittest import mock
 
 import pytest
+from conftest import act, count_orders, finish
 from django.core.management import CommandError, call_command
 from django.db import connection, connections, transaction
-from django.tasks import default_task_backend, signals, task, task_backends
+from django.tasks import default_task_backend, signals, task_backends
 from django.tasks.exceptions import InvalidTask, InvalidTaskBackend, TaskResultDoesNotExist, TaskResultMismatch
 from django.utils import timezone
 from django.utils.safestring import mark_safe
@@ -22,54 +23,8 @@ from store.tests import refresh_until
 from store.urls import beside_the_views
 
 import flota
-from flota.django import Backend, _registry, _worker, worker
+from flota.django import Backend, _registry, worker
 from flota.testing import Brokers
-
-
-@task(takes_context=True)
-def act(context):
-    """Calls the fixture `action`."""
-    return act.func.action(context)
-
-
-@task(takes_context=True)
-async def count_orders(context):
-    return [context.attempt, await Order.objects.acount()]
-
-
-@pytest.fixture
-def action(flota_brokers):
-    act.func.action = mock.Mock(return_value=None)
-    return act.func.action
-
-
-@pytest.fixture
-def configure(settings):
-    def configure(**options):
-        settings.TASKS = {"default": {"BACKEND": "flota.django.Backend", "OPTIONS": options}}
-
-    return configure
-
-
-@pytest.fixture
-def events():
-    seen = []
-
-    def receive(sender, task_result, **kwargs):
-        assert sender is Backend
-        seen.append((task_result.status, task_result.attempts))
-
-    every = signals.task_enqueued, signals.task_started, signals.task_finished
-    for signal in every:
-        signal.connect(receive)
-    yield seen
-    for signal in every:
-        signal.disconnect(receive)
-
-
-def finish(result):
-    with worker():
-        return refresh_until(result)
 
 
 def test_life_cycle(action, events):
@@ -157,7 +112,7 @@ def test_a_task_that_will_be_retried_is_ready(action, configure):
     assert (result.status, result.attempts, result.errors[0].exception_class) == ("READY", 1, KeyError)
 
 
-@pytest.mark.parametrize(("outcome", "error"), [(flota.Reject("no"), flota.FlotaError), (object(), TypeError)])
+@pytest.mark.parametrize(("outcome", "error"), [(flota.Reject("no"), flota.Reject), (object(), TypeError)])
 def test_failures_without_a_retry(action, events, outcome, error):
     action.side_effect = [outcome]
     assert finish(act.enqueue()).errors[0].exception_class is error
@@ -183,7 +138,7 @@ def test_a_large_result_is_not_mistaken_for_none(flota_brokers):
 
 def test_unknown_ids(flota_brokers):
     known, other = echo.enqueue().id, bill.enqueue(1).id
-    for unknown in "", "7", known[:-24] + "0" * 24, "0" * 16 + known[16:], other[:16] + known[16:]:
+    for unknown in "", "7", 7, known[:-24] + "0" * 24, "0" * 16 + known[16:], other[:16] + known[16:]:
         with pytest.raises(TaskResultDoesNotExist):
             default_task_backend.get_result(unknown)
     with pytest.raises(TaskResultMismatch):
@@ -247,29 +202,29 @@ def test_old_connections_are_closed(action, transactional_db, monkeypatch, max_a
         assert refresh_until(act.enqueue()).return_value
 
 
-def test_an_old_worker_leaves_a_new_task_to_others(action, configure, monkeypatch, caplog):
+def test_an_old_worker_leaves_a_new_task_to_others(action, configure, caplog):
     configure(group={"max_deliveries": 1})
-    monkeypatch.setattr(_worker, "_SNOOZE_SECONDS", 0.05)
     result, old = act.enqueue(), worker()
     del _registry.declared[act.module_path]
     with old:
-        until(lambda: "'cases.act' is not declared" in caplog.text)
+        until(lambda: '"conftest.act": it is not declared' in caplog.text)
     action.assert_not_called()
     assert (finish(result).status, result.attempts) == ("SUCCESSFUL", 1)
 
 
-def test_foreign_messages_become_dead_letters(flota_brokers, tmp_path):
+def test_foreign_messages_run_nothing(flota_brokers, tmp_path):
     old = {"id": f"{0:016}-{0:016}-{0:024}", "args": [str(tmp_path / "made")], "kwargs": {}}
     with flota.connect(flota_brokers.addresses) as fleet, worker():
         topic = fleet.topic("default")
-        for body, reason in [
-            (old | {"task": "os.mkdir"}, "not declared"),
-            (old | {"task": "this.s"}, "not declared"),
-            (old | {"task": echo.module_path, "id": "7"}, "not the id"),
-            (old, "task"),
+        for body, state, reason in [
+            (old | {"task": "os.mkdir"}, "retrying", "not declared"),
+            (old | {"task": "this.s"}, "retrying", "not declared"),
+            (old | {"task": echo.module_path, "id": "7"}, "dead", "not the id"),
+            (old, "dead", "task"),
         ]:
-            status = topic.group("django").wait(topic.send(body).id)
-            assert (status.state, status.attempt) == ("dead", 1)
+            id = topic.send(body).id
+            status = until(lambda id=id: (status := topic.group("django").status(id)).error and status)
+            assert status.state == state
             assert reason in status.error
     assert "this" not in sys.modules
     assert not (tmp_path / "made").exists()
@@ -286,7 +241,16 @@ def test_threads_share_a_client(flota_brokers, configure):
     ("params", "text"),
     [
         ({"QUEUE": ["mail"]}, "'QUEUE'"),
-        ({"QUEUES": []}, "QUEUES"),
+        ({"QUEUES": [7]}, "QUEUES"),
+        ({"QUEUES": None}, "QUEUES"),
+        ({"OPTIONS": []}, "must be a dict"),
+        ({"OPTIONS": {"queues": ["default"]}}, "queues.*must be a dict"),
+        ({"OPTIONS": {"queues": {"mial": {}}}}, "mial.*add it to QUEUES"),
+        ({"OPTIONS": {"queues": {"default": {"concurrency": 1}}}}, "'concurrency'; the keys are topic, group"),
+        ({"OPTIONS": {"queues": {"default": {"group": {"concurrency": 0}}}}}, "queues.*default.*concurrency"),
+        ({"OPTIONS": {"schedules": {"nightly": "0 3 * * *"}}}, "nightly.*must be a dict"),
+        ({"OPTIONS": {"schedules": {"nightly": {"schedule": 60}}}}, "nightly.*'schedule'"),
+        ({"OPTIONS": {"schedules": {"nightly": {"queue": "mial"}}}}, "nightly.*mial"),
         ({"QUEUES": "mail"}, "QUEUES"),
         ({"OPTIONS": {"groups": {}}}, "groups"),
         ({"OPTIONS": {"connect": {"pasword": "x"}}}, "pasword"),
@@ -314,6 +278,6 @@ def test_a_worker_process_discovers_tasks(flota_brokers, command):
     with python(*command.split(), brokers=flota_brokers.addresses[0]) as program:
         for each in echo, beside_the_views, of_another_backend.using(backend="default"):
             assert refresh_until(each.enqueue()).status == "SUCCESSFUL"
-        assert refresh_until(bill.enqueue()).status == "FAILED"
+        assert refresh_until(bill.enqueue("no number")).status == "FAILED"
         program.process.terminate()
-        assert program.finish().count("Traceback") == 5
+        assert program.finish().count("\nValueError: Field 'id' expected a number") == 5

@@ -13,7 +13,10 @@ from flota.django import worker
 
 
 class Command(BaseCommand):
-    help = "Run tasks until SIGTERM or Ctrl-C, then let the running ones finish. A second signal abandons them."
+    help = (
+        "Run tasks and schedules until SIGTERM or Ctrl-C, then let the running tasks finish. "
+        "A second signal abandons them."
+    )
 
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument("args", metavar="QUEUE", nargs="*", help="the queues to consume (default: all)")
@@ -22,13 +25,17 @@ class Command(BaseCommand):
             "--processes", metavar="N", type=int, help="run N child processes, and replace any that dies"
         )
 
+    def execute(self, *args: Any, **options: Any) -> str | None:
+        """Django's system checks also create the backends, before `handle`."""
+        try:
+            return super().execute(*args, **options)
+        except InvalidTaskBackend as error:
+            raise CommandError(error) from error
+
     def handle(self, *queues: str, backend: str, processes: int | None, verbosity: int, **options: Any) -> None:
         if processes is not None and processes < 1:
             raise CommandError(f"--processes must be at least 1, not {processes}")
-        try:
-            runner = worker(*queues, backend=backend)
-        except InvalidTaskBackend as error:
-            raise CommandError(error) from error
+        runner = worker(*queues, backend=backend)
         if not settings.LOGGING and not logging.root.handlers:
             handler = logging.StreamHandler()
             handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(name)s[%(process)d]: %(message)s"))

@@ -1,7 +1,7 @@
 """Runs one workload with one library, and prints its result as JSON: contender.py LIBRARY KIND CONCURRENCY COUNT PORT
 
-All libraries acknowledge a job after its handler, store no result and log nothing per job. The peers use hiredis, and
-the asynchronous contenders use uvloop. A process imports only one library.
+All libraries acknowledge a job after its handler, and log nothing per job. Only the workload `results` stores results.
+The peers use hiredis, and the asynchronous contenders use uvloop. A process imports only one library.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ class Workload:
 
     def __init__(self, kind: str, concurrency: int, count: int) -> None:
         self.kind, self.concurrency, self.count = kind, concurrency, count
-        self.has_jobs = kind in ("jobs", "cpu")
+        self.has_jobs = kind in ("jobs", "cpu", "results")
         self.on_done: Callable[[], object] = lambda: None
         self._sample = {"memory": resident_mib, "cpu": time.process_time}.get(kind, time.perf_counter)
         self._samples: list[float] = []
@@ -101,6 +101,10 @@ class Workload:
             self._samples.append(self._sample())
             if recorded == self.count:
                 self.on_done()
+
+    def answer(self, body: Body) -> int:
+        self.record(body)
+        return len(body)
 
     def result(self) -> float | list[float]:
         """Returns the memory samples, the CPU microseconds per job or the rate. The first fifth is the warm-up."""
@@ -172,6 +176,46 @@ async def run_flota_async(url: str, work: Workload) -> None:
                     while work.backlog() > MAX_BACKLOG:
                         await asyncio.sleep(0.01)
                 await done.wait()
+
+
+async def run_flota_tracked(url: str, work: Workload) -> None:
+    import flota
+
+    async with flota.connect(url) as fleet:
+        topic, done = fleet.topic("bench"), asyncio.Event()
+        work.on_done = done.set
+
+        @topic.group("bench", concurrency=work.concurrency, track="1h").handler
+        async def handle(job: flota.Job[Body]) -> int:
+            return work.answer(job.data)
+
+        await work.asend(topic.asend, lambda bulk: asyncio.gather(*map(topic.asend, bulk)))
+        async with flota.Worker(handle):
+            await done.wait()
+
+
+async def run_flota_tasks(url: str, work: Workload, kinds: int, on_threads: bool = False) -> None:
+    import flota
+
+    def on_thread(body: Body) -> int:
+        return work.answer(body)
+
+    async def on_loop(body: Body) -> int:
+        return work.answer(body)
+
+    async with flota.connect(url) as fleet:
+        tasks = fleet.tasks("bench", concurrency=work.concurrency)
+        done, loop = asyncio.Event(), asyncio.get_running_loop()
+        work.on_done = lambda: loop.call_soon_threadsafe(done.set)
+        function: Callable[[Body], object] = on_thread if on_threads else on_loop
+        turns = itertools.cycle([tasks.task(function, name=f"kind{number:02}") for number in range(kinds)])
+
+        def send(body: Body) -> Awaitable[object]:
+            return next(turns).asend(body)
+
+        await work.asend(send, lambda bulk: asyncio.gather(*map(send, bulk)))
+        async with flota.Worker(tasks):
+            await done.wait()
 
 
 async def run_chasquimq(url: str, work: Workload) -> None:
@@ -265,15 +309,16 @@ async def run_taskiq(url: str, work: Workload) -> None:
 def run_celery(url: str, work: Workload) -> None:
     from celery import Celery  # type: ignore[import-untyped]
 
-    app = Celery(broker=url)
-    app.conf.update(task_acks_late=True, task_ignore_result=True, worker_redirect_stdouts=False)
+    keeps_results = work.kind == "results"
+    app = Celery(broker=url, backend=url if keeps_results else None)
+    app.conf.update(task_acks_late=True, task_ignore_result=not keeps_results, worker_redirect_stdouts=False)
 
-    def handle(body: Body) -> None:
-        work.record(body)
+    def handle(body: Body) -> int:
+        return work.answer(body)
 
     task = app.task(handle)
     work.send(task.delay)
-    if work.kind == "jobs":
+    if work.has_jobs:
         work.on_done = lambda: os.kill(os.getpid(), signal.SIGTERM)
         alone = {"without_gossip": True, "without_mingle": True, "without_heartbeat": True}
         pool = "solo" if work.concurrency == 1 else "threads"
@@ -283,6 +328,10 @@ def run_celery(url: str, work: Workload) -> None:
 LIBRARIES: dict[str, Callable[[str, Workload], None]] = {
     "Flota": run_flota,
     "Flota-async": lambda url, work: uvloop.run(run_flota_async(url, work)),
+    "one task": lambda url, work: uvloop.run(run_flota_tasks(url, work, 1)),
+    "100 tasks": lambda url, work: uvloop.run(run_flota_tasks(url, work, 100)),
+    "task on threads": lambda url, work: uvloop.run(run_flota_tasks(url, work, 1, on_threads=True)),
+    "tracked handler": lambda url, work: uvloop.run(run_flota_tracked(url, work)),
     "Dramatiq": run_dramatiq,
     "ChasquiMQ": lambda url, work: uvloop.run(run_chasquimq(url, work)),
     "BlitzQ": lambda url, work: uvloop.run(run_blitzq(url, work)),

@@ -37,6 +37,7 @@ def fastest(flota: int, chasquimq: int, blitzq: int, **others: int) -> dict[str,
     return {"Flota-async": flota, "ChasquiMQ": chasquimq, "BlitzQ": blitzq, **others}
 
 
+TASKS = 40_000
 ROWS = {
     "jobs-1": Row("Async jobs, concurrency 1", "jobs", 1, fastest(30_000, 12_000, 2000)),
     "jobs-64": Row("Async jobs, concurrency 64", "jobs", 64, fastest(80_000, 24_000, 16_000, taskiq=3000, Celery=1500)),
@@ -44,11 +45,28 @@ ROWS = {
     "cpu-64": Row("CPU time per async job of 20 ms, concurrency 64", "cpu", 64, fastest(5000, 5000, 5000)),
     "threads-1": Row("Jobs on one thread", "jobs", 1, {"Flota": 15_000, "Celery": 1200}),
     "threads-8": Row("Jobs on 8 threads", "jobs", 8, {"Flota": 40_000, "Dramatiq": 4000}),
+    "tasks-100": Row(
+        "Async tasks of 100 kinds, concurrency 64", "results", 64, {"100 tasks": TASKS, "one task": TASKS}
+    ),
+    "tasks-1": Row(
+        "Async tasks with results, concurrency 64",
+        "results",
+        64,
+        {"one task": TASKS, "tracked handler": TASKS, "Celery": 1200},
+    ),
+    "tasks-threads": Row("Tasks with results on 64 threads", "results", 64, {"task on threads": TASKS, "Celery": 1200}),
     "sends-1": Row("Async sends, one at a time", "sends", 1, fastest(14_000, 12_000, 8000, taskiq=4000)),
     "sends-64": Row("Async sends, 64 at once", "sends", 64, fastest(60_000, 20_000, 10_000, Celery=1500)),
     "blocking": Row("Blocking sends, one at a time", "sends", 1, {"Flota": 14_000, "Dramatiq": 5000, "Celery": 1500}),
     "bulk": Row("Sends in bulks of 1,000", "bulk", 1, fastest(80_000, 60_000, 40_000)),
     "bulk-far": Row("Sends in bulks of 1,000, 1 ms away", "bulk", 1, fastest(80_000, 60_000, 40_000), True),
+}
+# The least ratio that a row should reach against a peer.
+AIMS = {
+    ("tasks-100", "one task"): 0.95,
+    ("tasks-1", "tracked handler"): 0.85,
+    ("tasks-1", "Celery"): 5,
+    ("tasks-threads", "Celery"): 5,
 }
 MEMORY_ROWS = [("Memory on 8 threads", "Flota", 8), ("Memory with asyncio", "Flota-async", 64)]
 QUICK_COUNT = 1000
@@ -109,16 +127,20 @@ def measure(library: str, kind: str, concurrency: int, count: int, is_far: bool 
         # A contender that has lost a job would wait for it forever.
         output = subprocess.check_output(list(map(str, command)), timeout=60 + count / 1000)
         found, expected = unacknowledged(library, redis), count if kind in ("sends", "bulk") else 0
+        # Celery would ignore results silently if a setting were wrong.
+        if library == "Celery" and kind == "results" and len(redis.keys("celery-task-meta-*")) != count:
+            sys.exit("Celery has not stored every result")
     if found != expected:
         sys.exit(f"{library} left {found} jobs on the server instead of {expected}")
     return json.loads(output.splitlines()[-1])
 
 
-def report(ours: list[float], theirs: list[float], **labels: str) -> None:
+def report(ours: list[float], theirs: list[float], aim: float | None = None, /, **labels: str) -> None:
     """Prints a `Figure` of benches/src/fleet/figure.rs, from one value and one baseline per round."""
     ratios = [value / baseline for value, baseline in zip(ours, theirs, strict=True)]
     medians = {"value": median(ours), "baseline": median(theirs), "ratio": median(ratios)}
-    print(json.dumps({**labels, **medians, "range": [min(ratios), max(ratios)]}), flush=True)
+    verdict = {} if aim is None else {"aim": {"at_least": aim}, "met": medians["ratio"] >= aim}
+    print(json.dumps({**labels, **medians, **verdict, "range": [min(ratios), max(ratios)]}), flush=True)
 
 
 def compare(name: str, row: Row, rounds: int, quick: bool) -> None:
@@ -129,8 +151,13 @@ def compare(name: str, row: Row, rounds: int, quick: bool) -> None:
             results[library].append(measure(library, row.kind, row.concurrency, count, row.is_far))
     flota, *peers = results
     for peer in peers:
-        labels = {"row": f"{name}-{peer}-aof", "title": f"{row.title} / {peer}", "note": "appendonly yes"}
-        report(results[flota], results[peer], unit="micros" if row.kind == "cpu" else "per_second", **labels)
+        labels = {
+            "row": f"{name}-{peer.replace(' ', '-')}-aof",
+            "title": f"{row.title} / {peer}",
+            "note": "appendonly yes",
+        }
+        unit = "micros" if row.kind == "cpu" else "per_second"
+        report(results[flota], results[peer], AIMS.get((name, peer)), unit=unit, **labels)
 
 
 def main() -> None:

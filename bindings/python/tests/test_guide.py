@@ -20,78 +20,71 @@ PYTEST = ("-m", "pytest", "-p", "flota.testing")
 @pytest.fixture
 def start(tmp_path):
     for name, source in EXAMPLES.items():
-        path = tmp_path / name
-        if path.parent != tmp_path:
-            path.parent.mkdir(exist_ok=True)
-            path.with_name("__init__.py").touch()
-        path.write_text(source)
+        (tmp_path / name).write_text(source)
     return lambda *arguments, brokers="not an address": python(*arguments, brokers=brokers, cwd=tmp_path)
 
 
+def assert_prints_its_comments(program, name):
+    """Ignores diagnostics, which end with their code in brackets."""
+    printed = [line for line in program.finish().splitlines() if not line.endswith("]")]
+    assert printed == re.findall(r"print\(.*# (.*)", EXAMPLES[name])
+
+
 def test_the_tests_below_cover_every_example():
-    django = {"mysite/settings.py", "shop/tasks.py", "shop/views.py", "shop/test_tasks.py"}
-    assert set(EXAMPLES) == {"billing.py", "test_billing.py", "api.py", "tour.py"} | django
+    assert set(EXAMPLES) == {"shop.py", "checkout.py", "test_shop.py", "api.py", "billing.py", "tour.py"}
     assert GUIDE.count("```python") == len(EXAMPLES)
+
+
+def test_the_checkout_prints_what_it_says(start):
+    with redis_server() as redis, start("-m", "flota", "shop:tasks", brokers=redis.address) as worker:
+        with start("checkout.py", brokers=redis.address) as checkout:
+            assert_prints_its_comments(checkout, "checkout.py")
+        worker.expect("Thanks, support")
+        with start("-c", "import shop; shop.report.send()", brokers=redis.address) as sender:
+            sender.finish()
+        worker.expect("Daily report, sales")
 
 
 def test_the_worker_bills_an_order_and_stops_on_sigterm(start):
     with redis_server() as redis, start("-m", "flota", "billing:worker", brokers=redis.address) as worker:
         with flota.connect(redis.address) as fleet:
             orders = fleet.topic("orders")
-            assert orders.group("billing").wait(orders.send({"total": 3}).id).result == "paid 3"
+            assert orders.group("billing").wait(orders.send({"total": 3}, key="eu").id).result == "paid 3"
+        worker.expect("eu Order(total=3)")
         worker.signal(signal.SIGTERM)
         worker.finish()
 
 
 def test_the_tests_need_no_server(start):
-    with start(*PYTEST, "test_billing.py") as tests:
+    with start(*PYTEST, "test_shop.py") as tests:
         assert "2 passed" in tests.finish()
 
 
-def test_the_fastapi_application_bills_an_order(start, tmp_path):
+def test_the_fastapi_application_charges_an_order(start, tmp_path):
     pytest.importorskip("fastapi")
     source = """
-        from api import app, billing
+        from api import app, tasks
         from fastapi.testclient import TestClient
 
         def test(flota_brokers):
             with TestClient(app) as client:
-                id = client.post("/orders", json={"total": 4}).json()["id"]
-                billing.wait(id)
-                assert client.get(f"/orders/{id}").json() == {"state": "done", "result": "paid 4"}
+                id = client.post(f"/orders/{'7' * 32}/charges?amount=4.50").json()["id"]
+                tasks.wait(id)
+                assert client.get(f"/charges/{id}").json() == {"state": "done", "result": "4.50"}
     """
     with start(*PYTEST, write(tmp_path / "test_api.py", source)) as tests:
         assert "1 passed" in tests.finish()
 
 
-def test_the_django_application_runs_its_task(start, tmp_path):
-    pytest.importorskip("django.tasks")
-    source = """
-        import queue, flota.django
-        from django.tasks.signals import task_finished
-        from .views import checkout
-
-        def test(flota_brokers, transactional_db):
-            results = queue.SimpleQueue()
-            task_finished.connect(lambda task_result, **_: results.put(task_result), weak=False)
-            with flota.django.worker():
-                assert checkout(None, 8).status_code == 202
-                assert results.get().return_value == "billed 8"
-    """
-    write(tmp_path / "shop/test_views.py", source)
-    with start(*PYTEST, "--ds", "mysite.settings", "shop") as tests:
-        assert "2 passed" in tests.finish()
-
-
 def test_the_tour_prints_what_it_says(start, flota_brokers):
     with start("tour.py", brokers=flota_brokers.addresses[0]) as tour:
-        printed = [line for line in tour.finish().splitlines() if not line.endswith("]")]
-    assert printed == re.findall(r"print\(.*# (.*)", EXAMPLES["tour.py"])
+        assert_prints_its_comments(tour, "tour.py")
 
 
 def test_the_examples_are_strictly_typed_and_mistakes_are_found(start, tmp_path):
     pytest.importorskip("mypy")
     source = """
+        import checkout
         from billing import Order, billing, orders
         from tour import deliver
         orders.send("7")  # type: ignore[arg-type]
@@ -128,7 +121,7 @@ def test_the_command_shows_a_traceback_but_keeps_it_out_of_tables(fleet, flota_b
     [
         pytest.param(source, id=page.name)
         for page in sorted((Path(__file__).parents[3] / "docs").glob("*.md"))
-        if page.name != "python.md"
+        if page.name not in ("python.md", "django.md")
         for source in re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL)
     ],
 )

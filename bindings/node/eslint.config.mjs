@@ -10,6 +10,7 @@ export default [
     rules: { eqeqeq: 'error', 'max-len': ['error', 140], 'max-lines-per-function': ['error', 70], 'prefer-const': 'error' },
   },
   ...typescript.configs.recommendedTypeChecked.map((config) => ({ ...config, files: ['src/**/*.ts'] })),
+  ...typescript.configs.recommended.map((config) => ({ ...config, files: ['test/*.mts'] })),
   {
     files: ['src/**/*.ts'],
     languageOptions: { parserOptions: { projectService: true } },

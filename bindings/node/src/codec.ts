@@ -73,8 +73,8 @@ export function decodeResult(result: Buffer): unknown {
   }
 }
 
-function toJson(data: unknown): string {
-  if (ArrayBuffer.isView(data)) throw invalid("cannot encode bytes as JSON; set the option format to 'bytes'");
+export function toJson(data: unknown, remedyForBytes = "set the option format to 'bytes'"): string {
+  if (ArrayBuffer.isView(data)) throw invalid(`cannot encode bytes as JSON; ${remedyForBytes}`);
   let json: string | undefined;
   try {
     json = JSON.stringify(data);

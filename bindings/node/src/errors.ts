@@ -29,12 +29,12 @@ export class NotSent extends FlotaError {
   static { this.prototype.name = 'NotSent'; }
 }
 
-/** A message may have been stored, or a request may have been handled. */
+/** A message may have been stored, a request may have been handled, or a task may still succeed. */
 export class Ambiguous extends FlotaError {
   static { this.prototype.name = 'Ambiguous'; }
 }
 
-/** The handler of a service has thrown an error, which is in the message. */
+/** The handler of a service has thrown an error, or a task has ended without success. The message has the reason. */
 export class CallFailed extends FlotaError {
   static { this.prototype.name = 'CallFailed'; }
 }
@@ -62,8 +62,8 @@ export class BulkError extends FlotaError {
   }
 }
 
-/** Only the errors of sends and calls tell by their class whether a repeat is safe. */
-export type Purpose = 'send' | 'other';
+/** Only the errors of sends and calls tell by their class whether a repeat is safe. A `result` waits for a task that was sent. */
+export type Purpose = 'send' | 'result' | 'other';
 
 /** An error of the bridge. */
 export type Failure = [code: ErrorCode, message: string, mayHaveTakenEffect: boolean];
@@ -72,6 +72,7 @@ export function toError([code, message, mayHaveTakenEffect]: Failure, purpose: P
   if (code === 'invalid_name' || code === 'invalid_input' || code === 'too_large') return new InvalidInput(code, message);
   if (purpose === 'other') return new FlotaError(code, message);
   if (code === 'failed') return new CallFailed(code, message);
+  if (purpose === 'result') return code === 'no_answer' ? new Ambiguous(code, message) : new FlotaError(code, message);
   return mayHaveTakenEffect ? new Ambiguous(code, message) : new NotSent(code, message);
 }
 

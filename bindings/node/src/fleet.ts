@@ -9,6 +9,7 @@ import { type Diagnostic, Log, type Logger } from './log';
 import { checked, type Destination } from './native';
 import { type Duration, encodeOptions, expectString, isRecord, type Optional, signalOf, type WaitOptions } from './options';
 import { Service, type ServiceOptions } from './service';
+import { Tasks, type TasksOptions } from './tasks';
 import { Stream, type StreamOptions, Topic, type TopicOptions } from './topic';
 
 /** Paths of PEM files, which are read again when they change. */
@@ -96,6 +97,11 @@ export class Fleet {
   /** @internal */
   constructor(options: ConnectOptions, env: Record<string, string>) {
     this.#client = new Client(encodeOptions(options, 'logger'), env, new Log(options.logger));
+  }
+
+  /** Returns a set of named tasks, which is stored as the topic `name`. Declare all handlers of a set on one such object. */
+  tasks(name: string, options?: TasksOptions): Tasks {
+    return new Tasks(this.#client, name, options);
   }
 
   /** Returns a work queue, which is created on first use. A name has 1 to 100 characters from `A-Z a-z 0-9 . _ -`. */

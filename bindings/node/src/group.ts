@@ -3,6 +3,7 @@
 import type { Client } from './client';
 import { type Codec, decodeResult, encodeResult } from './codec';
 import { invalid } from './errors';
+import type { Event } from './events';
 import { Job, type JobDetails } from './job';
 import { type Body, checked, type Destination, type Handle } from './native';
 import { type Duration, encodeOptions, expectFunction, expectString, type Optional, signalOf, type WaitOptions } from './options';
@@ -69,7 +70,7 @@ export type GroupOptions = Optional<{
   track: Duration;
 }>;
 
-/** A queued job is `waiting`. Without a `unique` name, it is `unknown` until its group has had a worker with `track`. */
+/** A queued job is `waiting`. Unless it is a task or has a `unique` name, it is `unknown` until its group has had a worker with `track`. */
 export type JobState =
   | 'unknown' | 'scheduled' | 'waiting' | 'running' | 'stalled' | 'retrying'
   | 'done' | 'dead' | 'cancelled' | 'expired' | 'replaced';
@@ -152,10 +153,7 @@ export class Group<T = unknown, Result = unknown> {
 
   async #lookUp(id: string, waitOptions?: string, signal?: AbortSignal): Promise<JobStatus<Result>> {
     expectString(id, 'the id');
-    const { value, body } = await this.#client.request<StatusFields>((native) => native.status(this.#handle, id, waitOptions), { signal });
-    const [state, isFinal, isPartial, attempt, progress, error] = value;
-    const result = decodeResult(body) as Result | undefined;
-    return { state, isFinal, isPartial, attempt: attempt ?? undefined, progress: progress ?? undefined, result, error: error ?? undefined };
+    return toStatus(await this.#client.request((native) => native.status(this.#handle, id, waitOptions), { signal }));
   }
 
   /** An arrow function often returns something by accident, which must not repeat a job that has succeeded. */
@@ -167,4 +165,11 @@ export class Group<T = unknown, Result = unknown> {
       return undefined;
     }
   }
+}
+
+/** @internal */
+export function toStatus<Result>({ value, body }: Event<StatusFields>): JobStatus<Result> {
+  const [state, isFinal, isPartial, attempt, progress, error] = value;
+  const result = decodeResult(body) as Result | undefined;
+  return { state, isFinal, isPartial, attempt: attempt ?? undefined, progress: progress ?? undefined, result, error: error ?? undefined };
 }

@@ -7,7 +7,7 @@ import { scheduler } from 'node:timers/promises';
 import { Aborted, type ErrorCode, invalid } from './errors';
 import type { Event } from './events';
 import type { Body, NativeClient, Token } from './native';
-import { explain, Reject, Retry } from './verdicts';
+import { explain, Reject, Retry, Unreadable } from './verdicts';
 
 /** After starting handlers for this long, the event loop gets a turn for signals, sockets and acknowledgements. */
 const SLICE_MS = 5;
@@ -15,7 +15,7 @@ const SLICE_MS = 5;
 /** The part of a runner that depends on its kind. */
 export interface Adapter {
   start(call: Call, details: never, body: Buffer): unknown;
-  encode(returned: unknown): Body | undefined;
+  encode(returned: unknown, details: never): Body | undefined;
   /** Whether the reason for a failure goes to a caller, who has no use for file names. */
   readonly isReply?: boolean;
 }
@@ -51,16 +51,17 @@ export class Call {
     this.#snoozeMs = afterMs;
   }
 
-  succeed(adapter: Adapter, returned: unknown): void {
+  succeed(adapter: Adapter, returned: unknown, details: never): void {
     this.#hasEnded = true;
-    if (this.#snoozeMs === undefined) this.#native.done(this.#token, adapter.encode(returned));
+    if (this.#snoozeMs === undefined) this.#native.done(this.#token, adapter.encode(returned, details));
     else this.#native.snooze(this.#token, this.#snoozeMs);
   }
 
   fail(adapter: Adapter, error: unknown): void {
     this.#hasEnded = true;
     const { reason, place, verdict } = explain(error);
-    if (verdict instanceof Retry) this.#native.retry(this.#token, reason, verdict.afterMs);
+    if (error instanceof Unreadable) this.#native.unreadable(this.#token, reason);
+    else if (verdict instanceof Retry) this.#native.retry(this.#token, reason, verdict.afterMs);
     else if (verdict instanceof Reject) this.#native.reject(this.#token, reason);
     else this.#native.retry(this.#token, adapter.isReply ? reason : reason + place, null);
   }
@@ -130,7 +131,7 @@ export class Handlers {
     const call = new Call(this.#native, token);
     this.#running.set(token, call);
     try {
-      call.succeed(adapter, await adapter.start(call, value[1], body));
+      call.succeed(adapter, await adapter.start(call, value[1], body), value[1]);
     } catch (error) {
       call.fail(adapter, error);
     }

@@ -1,5 +1,7 @@
 export { connect } from './fleet';
 export type { CloseReport, ConnectOptions, Fleet, Health, TlsOptions } from './fleet';
+export type { TaskOptions, Tasks, TasksOptions } from './tasks';
+export type { Sent, Task } from './task';
 export { uniqueId } from './topic';
 export type { Cancellation, Recurring, RecurOptions, Retention, SendOptions, Stream, StreamOptions, Topic, TopicOptions } from './topic';
 export type { Group, GroupOptions, JobState, JobStatus, Limit, Pool } from './group';

@@ -1,4 +1,4 @@
-// The message that a group's handler receives.
+// The message that the handler of a group or a task receives.
 
 import { invalid } from './errors';
 import type { Call } from './handlers';
@@ -16,6 +16,8 @@ export type JobDetails = [
   id: string, key: string | null, headers: HeaderPairs, attempt: number, partition: number, fence: [string, string] | null,
 ];
 
+export type JobCall = Pick<Call, 'signal' | 'progress' | 'snooze'>;
+
 /** A delivered message. Returning from the handler acknowledges it, and throwing retries it. */
 export class Job<T = unknown> extends Message<T> {
   /** Stays the same across retries and brokers. It is empty if another program has stored an entry without an id. */
@@ -27,10 +29,11 @@ export class Job<T = unknown> extends Message<T> {
   readonly group: string;
   readonly partition: number;
   readonly #fence: JobDetails[5];
-  readonly #call: Call;
+  readonly #call: JobCall;
 
   /** @internal */
-  constructor(call: Call, topic: string, group: string, [id, key, headers, attempt, partition, fence]: JobDetails, data: T) {
+  constructor(call: JobCall, topic: string, group: string, details: [...JobDetails, ...unknown[]], data: T) {
+    const [id, key, headers, attempt, partition, fence] = details;
     super(data, headers);
     this.id = id;
     this.key = key ?? undefined;
@@ -55,7 +58,7 @@ export class Job<T = unknown> extends Message<T> {
     return this.#call.signal;
   }
 
-  /** Sets the progress in the job's status, from 0 to 100. It is stored once a second, if the group has the option `track`. */
+  /** Sets the progress in the job's status, from 0 to 100. It is stored once a second, for a task or with the option `track`. */
   progress(percent: number): void {
     if (typeof percent !== 'number') throw invalid(`the progress must be a number from 0 to 100, not ${describe(percent)}`);
     this.#call.progress(percent);

@@ -45,7 +45,7 @@ export type SendOptions = MessageOptions & Optional<{
   /** Consumers skip the message this long after it was stored or, if it is delayed, was due. */
   expires: Duration;
   expiresAt: Date;
-  /** Derives the id from this name. Only a group with the option `dedupe` skips a second message of the name. */
+  /** Derives the id from this name. A second message of the name is skipped if it is a task, or by a group with `dedupe`. */
   unique: string;
   /** The message's id, a UUID. Default: a new one. */
   id: string;

@@ -95,6 +95,8 @@ test('the types declare exactly the options that the bridge reads', async (t) =>
     SendOptions: (options) => topic.send(1, options),
     RecurOptions: (options) => topic.recur('r', options),
     GroupOptions: (options) => topic.group('g', options),
+    TasksOptions: (options) => fleet.tasks('s', options),
+    TaskOptions: (options) => fleet.tasks('s').task('t', options),
     Limit: (limit) => topic.group('g', { limit }),
   })) {
     const declared = checker.getDeclaredTypeOfSymbol(types.find((type) => type.name === name)).getProperties().map((it) => it.name);

@@ -33,6 +33,10 @@ class Broker:
     def bodies(self) -> list[Json]:
         return [json.loads(entry["payload"]) for entry in self.entries()]
 
+    def entries_added(self, stream: str) -> int:
+        """Returns how many entries a stream has ever had."""
+        return pairs(self.call("XINFO", "STREAM", stream))["entries-added"] if self.call("EXISTS", stream) else 0
+
     def groups(self) -> list[Json]:
         """Returns XINFO GROUPS of all streams."""
         streams = [key for key in self.call("KEYS", "*") if self.call("TYPE", key) == "stream"]

@@ -81,8 +81,11 @@ class Scenario(TestCase):
         return Actor(name, process, self.ledger)
 
     def start_flota(self, *args: object) -> Process:
+        return self.start_rust(FLOTA, *args)
+
+    def start_rust(self, *command: object) -> Process:
         brokers = ",".join(broker.address for broker in self.brokers)
-        return self.start(FLOTA, *args, env={"FLOTA_BROKERS": brokers, "FLOTA_NAMESPACE": self.namespace})
+        return self.start(*command, env={"FLOTA_BROKERS": brokers, "FLOTA_NAMESPACE": self.namespace})
 
     def start_rust_worker(self, *flags: str) -> Process:
         """Starts `flota consume`, which records its jobs as the actor "rust"."""

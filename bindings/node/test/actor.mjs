@@ -7,11 +7,14 @@ import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import { connect, Worker } from 'flota';
+import * as v from 'valibot';
 
 const POLL_MS = 25;
+const DOUBLE = { schema: v.object({ n: v.pipe(v.number(), v.integer()) }) };
 const [actor, ledgerPath, connectOptions] = process.argv.slice(2);
 const ledger = openSync(ledgerPath, 'a');
 const fleet = connect({ ...camelCase(JSON.parse(connectOptions)), logger: (diagnostic) => record('diagnostic', diagnostic) });
+const sentTasks = new Map();
 
 const commands = {
   async send({ topic, options, bodies, results }) {
@@ -33,6 +36,24 @@ const commands = {
 
   recur({ topic, name, options }) {
     fleet.topic(topic).recur(name, camelCase(options)).run((tick) => ({ name: actor, tick_ms: tick.getTime() }));
+  },
+
+  run_tasks({ name }) {
+    const tasks = fleet.tasks(name);
+    tasks.task('double', DOUBLE, ({ n }) => {
+      record('task_handled', { n });
+      return 2 * n;
+    });
+    tasks.run();
+  },
+
+  async send_tasks({ name, numbers }) {
+    const double = fleet.tasks(name).task('double', DOUBLE);
+    await Promise.all(numbers.map(async (n) => sentTasks.set(n, await double.send({ n }))));
+  },
+
+  async read_results({ timeout }) {
+    for (const [n, sent] of sentTasks) record('task_result', { n, result: await sent.result({ timeout }) });
   },
 
   async health() {

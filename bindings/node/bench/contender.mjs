@@ -7,17 +7,25 @@ import { setTimeout } from 'node:timers/promises';
 
 import { connect } from 'flota';
 
-/** @typedef {{ kind: 'jobs' | 'cpu' | 'sends' | 'bulk' | 'memory', concurrency: number, count: number, track?: boolean }} Workload */
+/**
+ * @typedef {object} Workload
+ * @property {'jobs' | 'cpu' | 'sends' | 'bulk' | 'memory'} kind
+ * @property {number} concurrency
+ * @property {number} count
+ * @property {boolean} [track]
+ * @property {boolean} [hasResults] Makes each handler return a number.
+ * @property {number} [tasks] Makes Flota spread the jobs over this many tasks, instead of using a plain handler.
+ */
 /**
  * @typedef {object} Library
  * @property {() => Promise<unknown>} send
  * @property {() => Promise<unknown>} sendBulk
- * @property {(handler: (job: { data: typeof BODY }) => Promise<void>) => () => Promise<void>} work Returns a function that stops it.
+ * @property {(handler: (job: { data: typeof BODY }) => Promise<unknown>) => () => Promise<void>} work Returns its stop function.
  * @property {() => Promise<unknown>} close
  */
 
 const [name, port, json] = process.argv.slice(2);
-const { kind, concurrency, count, track } = /** @type {Workload} */ (JSON.parse(String(json)));
+const { kind, concurrency, count, track, hasResults, tasks } = /** @type {Workload} */ (JSON.parse(String(json)));
 const requirePeer = createRequire(new URL('../../../benches/peers/node/', import.meta.url));
 /** 1 KiB as JSON. @type {{ id: number }} */
 const BODY = requirePeer('../order.json');
@@ -30,12 +38,31 @@ function flota() {
   const fleet = connect(`127.0.0.1:${port}`, { logger: ({ level, code, message }) => {
     if (level !== 'info' && code !== 'risky_setting') console.error(message);
   } });
+  if (tasks !== undefined) return flotaTasks(fleet, tasks);
   const topic = fleet.topic('bench', { parse: (body) => /** @type {typeof BODY} */ (body) });
   return {
     send: () => topic.send(BODY),
     sendBulk: () => topic.sendAll(Array(BULK).fill(BODY)),
     work(handler) {
       const runner = topic.group('bench', { concurrency, track: track ? '1h' : undefined }).run(handler);
+      return () => runner.stop();
+    },
+    close: () => fleet.close(),
+  };
+}
+
+/** The tasks take turns, and have no schema. @param {import('flota').Fleet} fleet @param {number} kinds @returns {Library} */
+function flotaTasks(fleet, kinds) {
+  const set = fleet.tasks('bench', { concurrency });
+  const senders = Array.from({ length: kinds }, (_, n) => set.task(`task${n}`));
+  let turn = 0;
+  const send = async () => senders[turn++ % kinds]?.send(BODY);
+  return {
+    send,
+    sendBulk: () => Promise.all(Array.from({ length: BULK }, send)),
+    work(handler) {
+      for (const { name } of senders) set.task(name, {}, (/** @type {typeof BODY} */ _, job) => handler(job));
+      const runner = set.run();
       return () => runner.stop();
     },
     close: () => fleet.close(),
@@ -103,10 +130,12 @@ async function jobs(library) {
       if (kind === 'cpu') await setTimeout(JOB_MS);
       if (data.id === BODY.id) handled += 1;
       if (handled === count / 2) [start, cpu] = [performance.now(), process.cpuUsage()];
-      if (handled !== 1.5 * count) return;
-      const { user, system } = process.cpuUsage(cpu);
-      const result = kind === 'cpu' ? (user + system) / count : (count * 1000) / (performance.now() - start);
-      resolve(stop().then(() => result));
+      if (handled === 1.5 * count) {
+        const { user, system } = process.cpuUsage(cpu);
+        const result = kind === 'cpu' ? (user + system) / count : (count * 1000) / (performance.now() - start);
+        resolve(stop().then(() => result));
+      }
+      return hasResults ? data.id : undefined;
     });
   });
 }

@@ -16,7 +16,7 @@ after(() => rmSync(cwd, { recursive: true }));
 for (const [name, code] of Object.entries(examples)) writeFileSync(`${cwd}/${name}`, code);
 mkdirSync(`${cwd}/node_modules`);
 symlinkSync(PACKAGE, `${cwd}/node_modules/flota`);
-for (const name of ['@types', 'express', 'typescript', 'vitest']) {
+for (const name of ['@types', 'express', 'typescript', 'vitest', 'zod']) {
   symlinkSync(`${PACKAGE}/node_modules/${name}`, `${cwd}/node_modules/${name}`);
 }
 
@@ -29,7 +29,7 @@ async function run(t, command, fleet) {
 const promisedOutput = (name) => examples[name].match(/(?<=console\.log.* \/\/ ).*\n/g).join('');
 
 test('the tests below cover every example', () => {
-  assert.deepEqual(Object.keys(examples), ['first.mjs', 'shop.mjs', 'main.mjs', 'shop.test.mjs', 'tour.mts']);
+  assert.deepEqual(Object.keys(examples), ['first.mjs', 'shop.mjs', 'main.mjs', 'types.mts', 'shop.test.mjs', 'tour.mts']);
 });
 
 test('the first program needs no server', async (t) => {
@@ -44,26 +44,27 @@ test('the Express application bills an order, and stops on SIGTERM', async (t) =
   const child = node(t, ['main.mjs'], fleet, { cwd, env: { PORT: port } });
   const request = (path, options) => fetch(`http://127.0.0.1:${port}/${path}`, options);
   await eventually(() => request('ready').then(({ ok }) => ok, () => assert.equal(child.exitCode, null, child.errors)));
-  const posted = await request('orders', { method: 'POST', body: '{"total":49}', headers: { 'content-type': 'application/json' } });
-  const { id } = await posted.json();
+  const post = (body) => request('orders', { method: 'POST', body, headers: { 'content-type': 'application/json' } });
+  assert.equal((await post('{"total":49}')).status, 400);
+  const { id } = await (await post('{"card":"visa","total":49}')).json();
   assert.deepEqual(await eventually(async () => (await (await request(`orders/${id}`)).json()).result), { paid: 49 });
   child.kill();
   assert.equal(await child.ended(), 0);
 });
 
-test('the Vitest test passes', async (t) => {
+test('the Vitest tests pass', async (t) => {
   // Vitest would transform a linked package, unlike an installed one.
   const config = '{ test: { testTimeout: 100_000, hookTimeout: 100_000, server: { deps: { external: [/\\/dist\\//] } } } }';
   writeFileSync(`${cwd}/vitest.config.mjs`, `export default ${config};`);
-  assert.match(await run(t, 'node_modules/vitest/vitest.mjs run'), /1 passed/);
+  assert.match(await run(t, 'node_modules/vitest/vitest.mjs run'), /2 passed/);
 });
 
-test('the tour compiles as strict TypeScript, and prints what it says', async (t) => {
-  await run(t, 'node_modules/typescript/bin/tsc --strict --skipLibCheck --module node16 --lib es2022 --types node tour.mts');
-  assert.equal(await run(t, 'tour.mjs', start(t)), promisedOutput('tour.mts'));
+test('the TypeScript examples compile in strict mode, and print what they say', async (t) => {
+  await run(t, 'node_modules/typescript/bin/tsc --strict --skipLibCheck --module node16 --lib es2022 --types node types.mts tour.mts');
+  for (const name of ['types', 'tour']) assert.equal(await run(t, `${name}.mjs`, start(t)), promisedOutput(`${name}.mts`));
 });
 
-test("the README's worker handles its message", async (t) => {
+test("the README's worker handles its task", async (t) => {
   const child = node(t, ['--input-type=module', '-e', examplesOf('README.md')[0]], start(t));
   await eventually(() => child.output === 'billing 7\n');
   child.kill();

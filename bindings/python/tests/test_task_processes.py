@@ -128,7 +128,7 @@ def test_an_annotation_may_name_a_later_class(start: Start) -> None:
         import dataclasses
 
         @tasks.task
-        def total(lines: list[LINE]) -> int:
+        def total(lines: LINES) -> int:
             return sum(line.count for line in lines)
 
         @dataclasses.dataclass
@@ -138,5 +138,6 @@ def test_an_annotation_may_name_a_later_class(start: Start) -> None:
         with flota.Worker(tasks):
             assert total.send([Line(1), Line(2)]).result(600) == 3
     """
-    with start(SHOP, source.replace("LINE", "Line" if sys.version_info >= (3, 14) else "'Line'")) as program:
+    annotation = "list[Line]" if sys.version_info >= (3, 14) else "'list[Line]'"
+    with start(SHOP, source.replace("LINES", annotation)) as program:
         program.finish()

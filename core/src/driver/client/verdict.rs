@@ -45,7 +45,8 @@ pub type HandlerResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 /// ```
 ///
 /// Flota cannot look inside other error types, such as your own enum or `eyre::Report`, so they cause a retry. Box such an
-/// error to expose its [`source`](Error::source) chain, or call [`Job::reject`](crate::driver::Job::reject).
+/// error to expose its [`source`](Error::source) chain, or call [`Job::reject`](crate::driver::Job::reject). The handler of a
+/// task needs neither.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Reject(pub String);
 

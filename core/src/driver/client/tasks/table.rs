@@ -40,12 +40,14 @@ pub(in crate::driver) struct Rules {
     pub(super) retry_base: Duration,
     pub(super) retry_cap: Duration,
     pub(in crate::driver) handler_timeout: Duration,
+    /// The rules are those of the subscription, so the engine applies them.
+    is_shared: bool,
 }
 
 impl Rules {
     pub(super) fn of(sub: &Sub) -> Self {
         let Sub { max_deliveries, retry_base, retry_cap, handler_timeout, .. } = *sub;
-        Self { max_deliveries: max_deliveries.max(1), retry_base, retry_cap, handler_timeout }
+        Self { max_deliveries: max_deliveries.max(1), retry_base, retry_cap, handler_timeout, is_shared: true }
     }
 
     /// An inherited bound of the backoff gives way to the task's own.
@@ -56,6 +58,7 @@ impl Rules {
             retry_base,
             retry_cap: own.retry_cap.unwrap_or(self.retry_cap.max(own.retry_base.unwrap_or_default())),
             handler_timeout: own.handler_timeout.unwrap_or(self.handler_timeout),
+            is_shared: false,
         }
     }
 
@@ -66,6 +69,7 @@ impl Rules {
     /// Gives a failure the task's backoff, or makes it final after the last attempt. `id` is the message's.
     pub(in crate::driver) fn review(&self, verdict: Verdict, attempt: u32, id: impl FnOnce() -> u64) -> Verdict {
         match verdict {
+            verdict if self.is_shared => verdict,
             Verdict::Retry { reason, .. } if attempt >= self.max_deliveries => Verdict::Reject { reason },
             Verdict::Retry { reason, after: None } => {
                 Verdict::Retry { reason, after: Some(self.backoff(attempt, id())) }
@@ -153,7 +157,8 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
     const HOUR: Duration = Duration::from_secs(3_600);
-    const RULES: Rules = Rules { max_deliveries: 20, retry_base: SECOND, retry_cap: HOUR, handler_timeout: SECOND };
+    const RULES: Rules =
+        Rules { max_deliveries: 20, retry_base: SECOND, retry_cap: HOUR, handler_timeout: SECOND, is_shared: false };
 
     fn failure(after: Option<Duration>) -> Verdict {
         Verdict::Retry { reason: "no".into(), after }

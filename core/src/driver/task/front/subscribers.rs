@@ -125,7 +125,7 @@ impl Front {
         if isolation::applies_to(engine, id) {
             engine.count_last_attempt_later(id);
         }
-        self.troubles.add(engine, id, &source, tasks.is_some());
+        self.troubles.add(engine, id, &source, tasks.as_deref().is_some_and(Table::is_named));
         let subscriber = Subscriber {
             source: name.into(),
             kind,

@@ -91,13 +91,13 @@ impl Troubles {
         Self { all: BTreeMap::new(), slows_when_failing, requests: BTreeMap::new(), deadline: Mono::NEVER }
     }
 
-    pub(super) fn add(&mut self, engine: &Engine, sub: SubId, source: &Source, has_tasks: bool) {
+    pub(super) fn add(&mut self, engine: &Engine, sub: SubId, source: &Source, has_named_tasks: bool) {
         self.slows_when_failing &= !engine.is_mutant(Mutant::FailingWorkerKeepsSpeed);
         let trouble = Trouble {
             source: source.describe(),
             is_exclusive: matches!(source, Source::Topic(spec) if spec.mode == Mode::Partitioned),
-            // One failing task must not delay the others.
-            slows: self.slows_when_failing && !has_tasks,
+            // One failing task must not delay the others. Django's tasks have too few attempts to outlast a broken worker.
+            slows: self.slows_when_failing && !has_named_tasks,
             brake: Brake::new(if let Source::Service(_) = source { LONGEST_PAUSE_OF_SERVICE } else { LONGEST_PAUSE }),
             retried: RetriedKeys::None,
             mark: SuccessMark::default(),

@@ -62,7 +62,7 @@ impl Bridge {
     pub fn task(&self, tasks: &Tasks, name: &str, options: &str) -> Result<Task, Failure> {
         let name = sending::name(name)?;
         Fields::read(self.shared.dialect, options, |fields| {
-            let options = consuming::attempts(fields.of_host("name").of_host("schema"))?;
+            let options = consuming::attempts(fields.of_host("schema"))?;
             Ok(Task { name: name.into(), options, schedule: sending::schedule(fields, &tasks.topic, name)? })
         })
     }

@@ -139,8 +139,10 @@ impl Job {
     pub async fn unreadable(self, why: String) -> Verdict {
         let reject = |reason: String| Verdict::Reject { reason: reason.into() };
         let Some(task) = task_of(&self) else { return reject(format!("the message has no header {TASK_HEADER}")) };
-        match serde_json::from_slice::<IgnoredAny>(self.body()) {
-            Ok(_) if self.body().trim_ascii_start().starts_with(b"{") => {}
+        // The parser does not check the encoding of what it ignores.
+        let Ok(json) = self.text() else { return reject(format!("the arguments of the task {task:?} are not UTF-8")) };
+        match serde_json::from_str::<IgnoredAny>(json) {
+            Ok(_) if json.trim_ascii_start().starts_with('{') => {}
             Ok(_) => return reject(format!("the arguments of the task {task:?} are not a JSON object")),
             Err(error) => return reject(format!("the arguments of the task {task:?} are not JSON: {error}")),
         }

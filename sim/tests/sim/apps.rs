@@ -15,6 +15,7 @@ mod grace;
 mod history;
 mod java;
 mod reports;
+mod tasks;
 mod time;
 
 use std::sync::{Arc, Mutex};

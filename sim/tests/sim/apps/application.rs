@@ -1,4 +1,4 @@
-//! An ordinary application: each worker consumes several topics, whose jobs take from 1 ms to 10 minutes.
+//! An ordinary application: each worker consumes several topics and a set of tasks, whose jobs take from 1 ms to 10 minutes.
 //!
 //! In the first act, bursts of jobs fail and the workers are deployed, but no worker is broken. The second act adds a broken
 //! worker, a job that crashes its process, another deploy and a change of the fleet.
@@ -6,6 +6,7 @@
 mod oracles;
 mod plan;
 mod situations;
+mod tasks;
 mod worker;
 
 use std::sync::Arc;
@@ -16,20 +17,30 @@ use flota_core::options::Options;
 use flota_sim::apps::{Apps, Env, check};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::plan::{FIRST_ACT_MS, Plan, Step};
+use self::plan::{FIRST_ACT_MS, Plan, Queue, Step};
 use self::worker::Ledger;
 use super::{HOUR, SECOND, seeds};
 
 fn application(seed: u64) -> Apps {
-    let plan = Arc::new(Plan::draw(seed));
+    application_of(Plan::draw(seed).with_tasks())
+}
+
+fn without_tasks(seed: u64) -> Apps {
+    application_of(Plan::draw(seed))
+}
+
+fn application_of(plan: Plan) -> Apps {
+    let plan = Arc::new(plan);
     let unbraked = first_act_without_brake(&plan);
     let ledger = Ledger::new(&plan);
     deployment(&plan, &ledger).test(async move |client, env| {
         play(&plan, &ledger, u64::MAX, &client, &env).await?;
         env.settle().await;
         oracles::sound_jobs_do_not_wait_for_the_brake(&plan, &ledger, &unbraked);
+        oracles::a_unique_task_succeeds_once(&plan, &ledger);
         oracles::no_handler_runs_too_often(&plan, &ledger);
         oracles::only_bad_jobs_become_dead_letters(&plan, &ledger, &env);
+        oracles::each_task_has_its_final_status(&plan, &ledger, &client).await;
         Ok(())
     })
 }
@@ -53,7 +64,9 @@ fn deployment(plan: &Arc<Plan>, ledger: &Ledger) -> Apps {
     let (seed, plan, ledger) = (plan.seed, Arc::clone(plan), ledger.clone());
     let apps = Apps::new(seed).brokers(plan.brokers).time_limit(HOUR).options(move |usual| options(seed, usual));
     let apps = if plan.time_of(Step::FailOver).is_some() { apps.replicas() } else { apps };
-    apps.service("worker", plan.workers, async move |client, env| worker::run(&plan, &ledger, client, env).await)
+    apps.service("worker", plan.workers, async move |client, env| {
+        worker::run(Arc::clone(&plan), ledger.clone(), client, env).await
+    })
 }
 
 fn options(seed: u64, usual: Options) -> Options {
@@ -67,11 +80,8 @@ async fn play(plan: &Plan, ledger: &Ledger, until_ms: u64, client: &Client, env:
         sleep_until(began + Duration::from_millis(at_ms)).await;
         match step {
             Step::Send(number) => {
-                let job = plan.jobs[number];
-                let message = Message::new(number.to_string()).key(job.customer.to_string());
-                let topic = worker::topic(client, job.queue);
                 ledger.on_sent(number, env);
-                tokio::spawn(async move { topic.send(message).await.unwrap() });
+                tokio::spawn(send(client.clone(), ledger.clone(), number, plan.jobs[number]));
             }
             Step::Restart(worker) => env.stop("worker", worker, SECOND / 2),
             Step::Drain => env.drain(0),
@@ -79,6 +89,16 @@ async fn play(plan: &Plan, ledger: &Ledger, until_ms: u64, client: &Client, env:
         }
     }
     Ok(())
+}
+
+async fn send(client: Client, ledger: Ledger, number: usize, job: plan::Job) {
+    if let Queue::Task(kind) = job.queue {
+        let id = tasks::send(&client, kind, number).await;
+        ledger.jobs()[number].id = Some(id);
+    } else {
+        let message = Message::new(number.to_string()).key(job.customer.to_string());
+        worker::topic(&client, job.queue).send(message).await.unwrap();
+    }
 }
 
 #[test]
@@ -89,19 +109,19 @@ fn the_trouble_of_one_job_harms_no_other() {
 /// In this seed, a deploy and a crash each restart the broken worker before it has failed 8 times.
 #[test]
 fn a_broken_worker_that_keeps_restarting_buries_no_job() {
-    application(1509).run().unwrap();
+    without_tasks(1509).run().unwrap();
 }
 
 /// In this seed, the healthy workers are idle, because the broken one gets every new job and retry.
 #[test]
 fn a_broken_worker_that_wins_every_read_buries_no_job() {
-    application(84_000_499).run().unwrap();
+    without_tasks(84_000_499).run().unwrap();
 }
 
 /// In this seed, the broken worker gets a last attempt as its second job after a restart.
 #[test]
 fn a_broken_worker_that_has_just_started_buries_no_job() {
-    application(482).run().unwrap();
+    without_tasks(482).run().unwrap();
 }
 
 #[cfg(feature = "mutants")]
@@ -114,6 +134,21 @@ mod mutants {
     #[test]
     fn a_further_attempt_is_caught() {
         assert_caught(Mutant::LimitOffByOne, application, "ran too often");
+    }
+
+    #[test]
+    fn a_task_with_the_attempts_of_its_set_is_caught() {
+        assert_caught(Mutant::TaskLimitIgnored, application, "ran too often");
+    }
+
+    #[test]
+    fn a_unique_task_that_runs_for_each_send_is_caught() {
+        assert_caught(Mutant::TaskNameUnchecked, application, "has succeeded twice");
+    }
+
+    #[test]
+    fn postponing_that_uses_an_attempt_is_caught() {
+        assert_caught(Mutant::PostponingUsesAttempt, application, "lost attempts before its first run");
     }
 
     #[test]

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use flota_core::driver::app::{Client, TrackedState};
 use flota_sim::apps::Env;
 
-use super::plan::{Fate, Plan, Queue, Step};
-use super::worker::{History, Ledger};
+use super::plan::{Fate, Job, Kind, Plan, Queue, SET, Step};
+use super::worker::{History, Ledger, Run};
 
 const DEFAULT_ATTEMPTS: u32 = 5;
+const DEFAULT_TASK_ATTEMPTS: u32 = 20;
+const LEASE_TICK_MS: u64 = 3_000;
 /// In a failover, the old primary accepts settlements for this long, and then discards them.
 const FAILOVER_MS: u64 = 11_000;
 /// After a failover, the producer may store a second copy of what it has sent within this time before.
@@ -15,21 +18,66 @@ const RESEND_MS: u64 = 5_000;
 
 /// Each run that ends by itself has its own attempt, within the limit, and knows whether that is the last.
 pub(super) fn no_handler_runs_too_often(plan: &Plan, ledger: &Ledger) {
-    for (job, History { runs, sent_ms }) in plan.jobs.iter().zip(ledger.jobs().iter()) {
-        let most = plan.max_deliveries(job.queue).unwrap_or(DEFAULT_ATTEMPTS);
-        let may_be_undone = |at_ms: u64| {
-            let end_ms = at_ms + job.takes_ms + job.takes_ms / 20 + 10;
-            plan.time_of(Step::FailOver).is_some_and(|from| from <= end_ms && at_ms <= from + FAILOVER_MS)
-        };
-        let ended = runs.iter().filter(|run| run.end.is_some() && !run.is_after_grace && !may_be_undone(run.at_ms));
+    let crashes = crash_times(plan, ledger);
+    for (job, History { runs, sent_ms, .. }) in plan.jobs.iter().zip(ledger.jobs().iter()) {
+        let usual = if matches!(job.queue, Queue::Task(_)) { DEFAULT_TASK_ATTEMPTS } else { DEFAULT_ATTEMPTS };
+        let most = plan.max_deliveries(job.queue).unwrap_or(usual);
+        if let (Queue::Task(Kind::Refund | Kind::LocalMail), Some(first)) = (job.queue, runs.first()) {
+            // A crash uses an attempt of each message that the worker has fetched. A failover can undo a postponement.
+            let crashes = crashes.iter().filter(|at_ms| (sent_ms.unwrap()..first.at_ms).contains(at_ms)).count();
+            let lost = crashes + usize::from(plan.time_of(Step::FailOver).is_some());
+            assert!(first.attempt as usize <= 1 + lost, "{job:?} lost attempts before its first run: {runs:?}");
+        }
+        let ended = runs.iter().filter(|run| has_counted(plan, job, run));
         let is_within_limit = runs.iter().all(|run| run.attempt <= most && run.is_last == (run.attempt == most));
         let may_be_resent = plan
             .time_of(Step::FailOver)
             .zip(*sent_ms)
             .is_some_and(|(from, at_ms)| from <= at_ms + RESEND_MS && at_ms <= from + FAILOVER_MS);
-        let counts_up = counts_up(ended.map(|run| run.attempt), 1 + usize::from(may_be_resent));
+        let copies = if job.queue == Queue::Task(Kind::Invoice) { 3 } else { 1 };
+        let counts_up = counts_up(ended.map(|run| run.attempt), copies + usize::from(may_be_resent));
         assert!(is_within_limit && counts_up, "{job:?} ran too often: {runs:?}");
     }
+}
+
+/// A further send of a name runs only if a crash has kept the broker from learning of the success.
+pub(super) fn a_unique_task_succeeds_once(plan: &Plan, ledger: &Ledger) {
+    let crashes = crash_times(plan, ledger);
+    for (job, History { runs, .. }) in plan.jobs.iter().zip(ledger.jobs().iter()) {
+        let is_before_crash = |run: &Run| crashes.iter().any(|at_ms| (run.at_ms..run.at_ms + 500).contains(at_ms));
+        let counted = runs.iter().filter(|run| has_counted(plan, job, run) && !is_before_crash(run));
+        let is_unique = job.queue == Queue::Task(Kind::Invoice);
+        assert!(!is_unique || counted.count() <= 1, "{job:?} has succeeded twice: {runs:?}");
+    }
+}
+
+/// A task is dead, or done with its result.
+pub(super) async fn each_task_has_its_final_status(plan: &Plan, ledger: &Ledger, client: &Client) {
+    let histories = ledger.jobs().clone();
+    for (number, (job, History { id, runs, .. })) in plan.jobs.iter().zip(histories).enumerate() {
+        let Some(id) = id else { continue };
+        let status = client.tasks(SET).status(id).await.unwrap();
+        let is_right = match status.state {
+            TrackedState::Done => job.fate == Fate::Succeeds && status.result == Some(number.to_string().into()),
+            TrackedState::Dead => job.fate != Fate::Succeeds || job.queue == Queue::Task(Kind::Payment),
+            _ => false,
+        };
+        assert!(is_right, "{job:?} has the status {status:?}: {runs:?}");
+    }
+}
+
+/// Whether a run has ended by itself, and neither a stop nor a failover has undone that.
+fn has_counted(plan: &Plan, job: &Job, run: &Run) -> bool {
+    let end_ms = run.at_ms + job.takes_ms + job.takes_ms / 20 + 10;
+    let may_be_undone =
+        plan.time_of(Step::FailOver).is_some_and(|from| from <= end_ms && run.at_ms <= from + FAILOVER_MS);
+    run.end.is_some() && !run.is_after_grace && !may_be_undone
+}
+
+fn crash_times(plan: &Plan, ledger: &Ledger) -> Vec<u64> {
+    let histories = ledger.jobs();
+    let runs = plan.jobs.iter().zip(histories.iter()).flat_map(|(job, of)| of.runs.iter().map(move |run| (job, run)));
+    runs.filter(|(_, run)| run.end == Some(Fate::Crashes)).map(|(job, run)| run.at_ms + job.takes_ms).collect()
 }
 
 /// Whether the attempts can be divided among the copies of a message, so that those of each copy increase.
@@ -38,16 +86,18 @@ fn counts_up(mut attempts: impl Iterator<Item = u32>, copies: usize) -> bool {
     attempts.all(|attempt| latest.iter_mut().find(|of| **of < attempt).map(|of| *of = attempt).is_some())
 }
 
-/// Every job ends. With the default attempts, a sound job ends with a success.
+/// Every job ends. With more than two attempts, a sound job ends with a success.
 pub(super) fn only_bad_jobs_become_dead_letters(plan: &Plan, ledger: &Ledger, env: &Env) {
     let letters = Queue::ALL.iter().flat_map(|queue| env.dead_letters(&format!("{queue:?}")));
-    let letters: BTreeMap<_, _> = letters.map(|letter| (letter.body().to_vec(), letter)).collect();
+    let letters = letters.chain(env.dead_letters(SET));
+    let number = |body: &str| body.matches(char::is_numeric).collect::<String>().parse::<usize>().unwrap();
+    let letters: BTreeMap<_, _> = letters.map(|letter| (number(&letter.text()), letter)).collect();
     for (number, (job, History { runs, .. })) in plan.jobs.iter().zip(ledger.jobs().iter()).enumerate() {
-        let Some(letter) = letters.get(number.to_string().as_bytes()) else {
+        let Some(letter) = letters.get(&number) else {
             assert!(runs.iter().any(|run| run.end == Some(Fate::Succeeds)), "{job:?} has not ended: {runs:?}");
             continue;
         };
-        let may_die = job.fate != Fate::Succeeds || plan.max_deliveries(job.queue).is_some();
+        let may_die = job.fate != Fate::Succeeds || plan.max_deliveries(job.queue).is_some_and(|most| most <= 2);
         assert!(may_die, "{job:?} is a dead letter: {}; {runs:?}", letter.reason().unwrap());
     }
 }
@@ -59,8 +109,12 @@ pub(super) fn sound_jobs_do_not_wait_for_the_brake(plan: &Plan, ledger: &Ledger,
     for ((job, history), unbraked) in plan.jobs.iter().zip(histories.iter()).zip(unbraked.iter()) {
         let Some(usual) = wait_ms(unbraked).filter(|_| job.fate == Fate::Succeeds) else { continue };
         let waited = wait_ms(history).unwrap_or(u64::MAX);
+        // In a deploy, a race decides which exclusive partition is without an owner until the next lease renewal.
+        let is_near = |at_ms: u64| (at_ms..at_ms + 2 * LEASE_TICK_MS).contains(&history.sent_ms.unwrap());
+        let is_in_deploy = plan.steps.iter().any(|(at_ms, step)| matches!(step, Step::Restart(_)) && is_near(*at_ms));
+        let handover = if is_in_deploy && plan.is_exclusive(job.queue) { LEASE_TICK_MS } else { 0 };
         assert!(
-            waited <= 2 * usual + 2_000,
+            waited <= (2 * usual).max(handover) + 2_000,
             "{job:?} waited {waited} ms, and {usual} ms without the brake: {history:?}"
         );
     }

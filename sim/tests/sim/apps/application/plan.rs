@@ -20,6 +20,26 @@ pub(super) enum Queue {
     /// Is tracked and fair.
     Reports,
     Images,
+    /// A task of the set [`SET`].
+    Task(Kind),
+}
+
+pub(super) const SET: &str = "shop";
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Kind {
+    /// Has the 20 attempts of its set.
+    Mail,
+    /// Has two attempts.
+    Payment,
+    /// Has a short timeout.
+    Export,
+    /// Has a unique name, and is sent several times.
+    Invoice,
+    /// Is known only to the new release.
+    Refund,
+    /// A mail with an argument that only the new release knows.
+    LocalMail,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -29,6 +49,7 @@ pub(super) enum Fate {
     /// Fails, and chooses the delay of its retry.
     Defers,
     Crashes,
+    TimesOut,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -53,14 +74,20 @@ pub(super) struct Plan {
     pub(super) brokers: u32,
     pub(super) workers: u32,
     pub(super) concurrency: u32,
-    /// When worker 0 fails all tasks and charges.
+    /// When worker 0 fails all jobs that need the database.
     pub(super) broken_ms: Range<u64>,
+    /// If the workers run tasks too: from when they start with the new release.
+    pub(super) release_ms: Option<u64>,
     pub(super) jobs: Vec<Job>,
     pub(super) steps: Vec<(u64, Step)>,
 }
 
 impl Queue {
     pub(super) const ALL: [Self; 5] = [Self::Tasks, Self::Charges, Self::Accounts, Self::Reports, Self::Images];
+
+    pub(super) fn needs_database(self) -> bool {
+        matches!(self, Self::Tasks | Self::Charges | Self::Task(Kind::Mail | Kind::Payment))
+    }
 }
 
 impl Plan {
@@ -79,9 +106,47 @@ impl Plan {
         plan
     }
 
+    /// Adds a set of tasks to the same workers. The second deploy brings a new task and a new argument.
+    pub(super) fn with_tasks(mut self) -> Self {
+        let rng = &mut Rng::new(self.seed, "tasks");
+        self.release_ms = self.steps.iter().rfind(|(_, step)| *step == Step::Restart(0)).map(|(at_ms, _)| *at_ms);
+        for during_ms in [WARM_UP_MS..FIRST_ACT_MS, SECOND_ACT] {
+            let at_ms = rng.between(during_ms.start, during_ms.end - 10_000);
+            self.add_burst(rng, Queue::Task(Kind::Payment), at_ms);
+            self.add_sound(rng, Queue::Task(Kind::Mail), 20, during_ms.clone());
+            self.add_sound(rng, Queue::Task(Kind::Export), 3, during_ms.clone());
+            self.add(
+                at_ms,
+                Job { queue: Queue::Task(Kind::Export), customer: 0, takes_ms: 9_000, fate: Fate::TimesOut },
+            );
+            self.add_sound(rng, Queue::Task(Kind::Invoice), 4, during_ms.clone());
+            for number in (self.jobs.len() - 4..self.jobs.len()).cycle().take(8) {
+                self.steps.push((rng.between(during_ms.start, SECOND_ACT.end), Step::Send(number)));
+            }
+        }
+        for kind in [Kind::Refund, Kind::LocalMail] {
+            self.add_sound(rng, Queue::Task(kind), 4, SECOND_ACT);
+        }
+        if rng.chance(300_000) {
+            let job = Job { queue: Queue::Task(Kind::Payment), customer: 1, takes_ms: 1, fate: Fate::Crashes };
+            self.add(rng.between(SECOND_ACT.start, SECOND_ACT.end), job);
+        }
+        self.steps.sort_by_key(|(at_ms, _)| *at_ms);
+        self
+    }
+
     /// `None` stands for the default.
     pub(super) fn max_deliveries(&self, queue: Queue) -> Option<u32> {
-        (queue == Queue::Charges).then_some(1 + (self.seed % 2) as u32)
+        match queue {
+            Queue::Charges => Some(1 + (self.seed % 2) as u32),
+            Queue::Task(Kind::Payment) => Some(2),
+            Queue::Task(Kind::Export | Kind::Refund) => Some(5),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_exclusive(&self, queue: Queue) -> bool {
+        queue == Queue::Accounts || (matches!(queue, Queue::Task(_)) && self.seed % 7 == 4)
     }
 
     pub(super) fn time_of(&self, wanted: Step) -> Option<u64> {

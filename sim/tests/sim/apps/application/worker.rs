@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
-use flota_core::driver::app::{Client, Group, HandlerResult, Job, Order, Topic, Verdict, Worker};
+use flota_core::driver::app::{Client, Group, HandlerResult, Job, MessageId, Order, Topic, Verdict, Worker};
 use flota_sim::apps::Env;
 use tokio::time::sleep;
 
-use super::plan::{Fate, Plan, Queue};
-use super::{HOUR, SECOND};
+use super::plan::{Fate, Plan, Queue, SET};
+use super::{HOUR, SECOND, tasks};
 
 const GRACE_MS: u64 = 1_000;
 
@@ -21,7 +21,10 @@ pub(super) struct Ledger {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
+    /// The first send.
     pub(super) sent_ms: Option<u64>,
+    /// The id of a task that a broker has stored.
+    pub(super) id: Option<MessageId>,
     pub(super) runs: Vec<Run>,
 }
 
@@ -30,7 +33,7 @@ pub(super) struct Run {
     pub(super) at_ms: u64,
     pub(super) attempt: u32,
     pub(super) is_last: bool,
-    /// `None` if a stop or another job's crash has ended the handler.
+    /// `None` if a stop, a timeout or another job's crash has ended the handler.
     pub(super) end: Option<Fate>,
     /// The handler has ended just after a stop had released its job.
     pub(super) is_after_grace: bool,
@@ -50,7 +53,7 @@ impl Ledger {
     }
 
     pub(super) fn on_sent(&self, number: usize, env: &Env) {
-        self.jobs()[number].sent_ms = Some(self.now_ms(env));
+        self.jobs()[number].sent_ms.get_or_insert(self.now_ms(env));
     }
 
     fn now_ms(&self, env: &Env) -> u64 {
@@ -58,13 +61,29 @@ impl Ledger {
     }
 }
 
-pub(super) async fn run(plan: &Plan, ledger: &Ledger, client: Client, env: Env) -> HandlerResult {
-    let grace_end_ms = OnceLock::new();
-    let runner = |queue| group(plan, &client, queue).run(|job| handle(job, plan, ledger, &grace_end_ms, &env));
-    let worker = Queue::ALL.into_iter().fold(Worker::new(), |worker, queue| worker.with(runner(queue)));
+/// What the handlers of one process share.
+#[derive(Clone)]
+pub(super) struct Process {
+    pub(super) plan: Arc<Plan>,
+    ledger: Ledger,
+    grace_end_ms: Arc<OnceLock<u64>>,
+    env: Env,
+}
+
+pub(super) async fn run(plan: Arc<Plan>, ledger: Ledger, client: Client, env: Env) -> HandlerResult {
+    let process = Process { plan, ledger, grace_end_ms: Arc::default(), env };
+    let Process { plan, ledger, grace_end_ms, env } = &process;
+    let handler = async |job: Job| handle(job.text().unwrap().parse().unwrap(), &job, &process).await;
+    let runner = |queue| group(plan, topic(&client, queue).group("g"), queue).handler_timeout(HOUR).run(&handler);
+    let mut worker = Queue::ALL.into_iter().fold(Worker::new(), |worker, queue| worker.with(runner(queue)));
+    if let Some(release_ms) = plan.release_ms {
+        let is_new = ledger.began.get().is_some() && ledger.now_ms(env) >= release_ms;
+        let set = client.tasks(SET).with_group(|of| group(plan, of, Queue::Tasks));
+        worker = worker.with(tasks::run(set, process.clone(), is_new));
+    }
     let signal = async {
         env.stopping().await;
-        grace_end_ms.set(ledger.now_ms(&env) + GRACE_MS)
+        grace_end_ms.set(ledger.now_ms(env) + GRACE_MS)
     };
     worker.run_until(signal).await?;
     client.close(SECOND).await?;
@@ -75,24 +94,20 @@ pub(super) fn topic(client: &Client, queue: Queue) -> Topic {
     client.topic(&format!("{queue:?}")).partitions(if queue == Queue::Accounts { 2 } else { 1 })
 }
 
-fn group(plan: &Plan, client: &Client, queue: Queue) -> Group {
-    let group = topic(client, queue)
-        .group("g")
-        .concurrency(plan.concurrency)
-        .handler_timeout(HOUR)
-        .grace(Duration::from_millis(GRACE_MS));
+fn group(plan: &Plan, group: Group, queue: Queue) -> Group {
+    let group = group.concurrency(plan.concurrency).grace(Duration::from_millis(GRACE_MS));
     let group = plan.max_deliveries(queue).into_iter().fold(group, Group::max_deliveries);
     // The wait for each claim is most of a run.
     let group = if plan.seed.is_multiple_of(5) { group } else { group.claim_after(10 * SECOND) };
     match queue {
         Queue::Accounts => group.order(Order::Key),
         Queue::Reports => group.track(HOUR).fair_by_key(),
-        Queue::Tasks | Queue::Charges | Queue::Images => group,
+        _ => group,
     }
 }
 
-async fn handle(job: Job, plan: &Plan, ledger: &Ledger, grace_end_ms: &OnceLock<u64>, env: &Env) -> Verdict {
-    let number: usize = job.text().unwrap().parse().unwrap();
+pub(super) async fn handle(number: usize, job: &Job, process: &Process) -> Verdict {
+    let Process { plan, ledger, grace_end_ms, env } = process;
     let planned = plan.jobs[number];
     let run = Run {
         at_ms: ledger.now_ms(env),
@@ -107,8 +122,7 @@ async fn handle(job: Job, plan: &Plan, ledger: &Ledger, grace_end_ms: &OnceLock<
         let is_after_grace = grace_end_ms.get().is_some_and(|end_ms| *end_ms <= ledger.now_ms(env));
         ledger.jobs()[number].runs[index] = Run { end: Some(fate), is_after_grace, ..run };
     };
-    let needs_database = matches!(planned.queue, Queue::Tasks | Queue::Charges);
-    if needs_database && env.instance() == 0 && plan.broken_ms.contains(&run.at_ms) {
+    if planned.queue.needs_database() && env.instance() == 0 && plan.broken_ms.contains(&run.at_ms) {
         end(Fate::Fails);
         return Verdict::Retry { reason: "no database".into(), after: None };
     }
@@ -118,6 +132,7 @@ async fn handle(job: Job, plan: &Plan, ledger: &Ledger, grace_end_ms: &OnceLock<
         Fate::Succeeds => Verdict::Done,
         Fate::Fails => Verdict::Retry { reason: "refused".into(), after: None },
         Fate::Defers => Verdict::Retry { reason: "too many requests".into(), after: Some(2 * SECOND) },
+        Fate::TimesOut => panic!("a task has outlasted its timeout"),
         Fate::Crashes => {
             env.kill("worker", env.instance(), SECOND);
             std::future::pending().await

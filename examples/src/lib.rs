@@ -43,6 +43,7 @@ mod pages {
         Sending: "../../docs/sending.md",
         Shutdown: "../../docs/shutdown.md",
         Simulating: "../../docs/simulating.md",
+        Tasks: "../../docs/tasks.md",
         Testing: "../../docs/testing.md",
         Tls: "../../docs/tls.md",
         Tracing: "../../docs/tracing.md",

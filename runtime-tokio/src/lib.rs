@@ -11,6 +11,7 @@
 //!   headers, a [key](Message::key) or a [delay](Message::delay).
 //! - **Consume.** [`Topic::group`] returns a [`Group`], and [`Group::run`] calls your handler with each [`Job`].
 //!   Delivery is at least once, so make handlers idempotent.
+//! - **Run many kinds of jobs.** `Client::tasks` returns `Tasks`, typed functions with results (feature `serde`).
 //! - **Retry.** A handler's error retries the message, as [`Group::retry`] and [`Group::max_deliveries`] specify. A
 //!   [`Reject`] dead-letters it immediately.
 //! - **Shut down.** [`Worker::run_until`] stops your handlers on a signal, and [`Client::close`] flushes the rest.

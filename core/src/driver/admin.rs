@@ -27,11 +27,13 @@ mod reports;
 mod retain;
 mod roster;
 mod run_now;
+mod schedule_list;
 mod scheduled;
 mod scheduled_list;
 mod scope;
 mod snapshot;
 mod tail;
+mod task_names;
 #[cfg(all(test, not(loom)))]
 mod tests;
 mod times;
@@ -70,6 +72,8 @@ pub(super) use recurring::{RECORD_LIFETIME, ScheduleRecord, read_schedule};
 pub use reports::{GroupReport, PartitionReport, TopicOnBroker, TopicReport};
 pub use retain::Retained;
 pub use roster::{RosterEntry, RosterState};
+#[doc(hidden)]
+pub use schedule_list::ListedSchedule;
 pub use scheduled_list::{ScheduledMessage, ScheduledSelection};
 pub use snapshot::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,

@@ -72,7 +72,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "55e424e9cccb350acb70c6f88a617c39b36885a2", // Failures
     "d8457482233fb4c7702c4c1dedfb0a5dc5000c15", // HandledGet
     "c1eb5addba9fcf8bfa2894200d322a071247e80d", // HandledPut
-    "efe3fe7523312ea24adbf2473575703dcb869aa0", // JobsPage
+    "4f6cc974dd2d8e929f3c4b76272f7d32bbbbed29", // JobsPage
     "439fdb489fe4a53a471efeb1c1e99fefc88c8035", // Lag
     "ccda9bd2f542f72bc4e8bfc1efe1ac628256f6ae", // LastBefore
     "6ee3e171b1fdbd789c41d0d1478cafd956adf596", // Mark

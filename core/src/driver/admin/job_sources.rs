@@ -122,8 +122,15 @@ impl JobSource {
         self.cursor.is_empty()
     }
 
-    /// Examines up to `count` jobs, and at most 1 MiB plus one job. Returns those with one of `ids`, or all without ids.
-    pub(super) async fn read(&mut self, broker: &Broker, count: usize, ids: &[String]) -> Result<Page, Error> {
+    /// Examines up to `count` jobs, and at most 1 MiB plus one job. Returns those of `task`, if given, that have one of
+    /// `ids`, if there are any.
+    pub(super) async fn read(
+        &mut self,
+        broker: &Broker,
+        count: usize,
+        task: Option<&str>,
+        ids: &[String],
+    ) -> Result<Page, Error> {
         let kind = match self.kind {
             Kind::Unread => "unread",
             Kind::Released => "released",
@@ -132,7 +139,8 @@ impl JobSource {
         };
         let is_copy = if self.writer == Writer::Flota { "1" } else { "0" };
         let place = [kind, self.group.as_deref().unwrap_or_default(), is_copy, &self.cursor].map(word);
-        let args = place.into_iter().chain([count, PAGE_BYTES, VALUE_BYTES].map(word)).chain(ids.iter().map(word));
+        let args = place.into_iter().chain([count, PAGE_BYTES, VALUE_BYTES].map(word));
+        let args = args.chain([word(task.unwrap_or_default())]).chain(ids.iter().map(word));
         let read =
             broker.read(Lua::JobsPage.call(&self.keys, args), |reply| self.parse_page(reply, &broker.info.address));
         let (cursor, page) = match read.await {
@@ -154,7 +162,7 @@ impl JobSource {
 
     fn parse_job(&self, job: View<'_>, broker: &Endpoint, now_ms: u64) -> Option<(StreamId, ListedJob)> {
         let parts: Vec<View<'_>> = job.items()?.collect();
-        let [rank, fields, size, id, item, consumer, idle_ms, deliveries] = parts[..] else { return None };
+        let [rank, fields, size, id, item, consumer, idle_ms, deliveries, task] = parts[..] else { return None };
         let mut entries = EntriesBuilder::new();
         entries.entry(rank, 0, fields).ok()?;
         let (mut entries, is_running) = (entries.finish(), self.kind == Kind::Running);
@@ -181,6 +189,7 @@ impl JobSource {
             body: Bytes::copy_from_slice(if body_size > VALUE_BYTES as u64 { start_of(body) } else { body }),
             body_size,
             key: entries.field(0, b"key").map(Bytes::copy_from_slice),
+            task: text(task.as_bytes()?),
             item: text(item.as_bytes()?),
         };
         Some((entries.id(0), job))

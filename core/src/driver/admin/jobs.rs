@@ -16,6 +16,9 @@ const BYTES: u64 = 64 << 20;
 const BYTES_PER_JOB: u64 = 64 << 10;
 /// A listing reads this many pages on each broker, plus one for each job of its limit. A group has up to 4,000 sources.
 const PAGES: usize = 4_000;
+/// A search for a task examines this many jobs on each broker, plus [`SEARCHED_PER_JOB`] for each job of its limit.
+const SEARCHED: usize = 20_000;
+const SEARCHED_PER_JOB: usize = 100;
 
 /// The state of a message for one consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +72,8 @@ pub struct ListedJob {
     pub body_size: u64,
     /// The first 4 KiB of the message key, if any.
     pub key: Option<Bytes>,
+    /// The name of the task, or empty.
+    pub(super) task: String,
     /// The member of the retry bucket, or empty.
     pub(super) item: String,
 }
@@ -90,10 +95,28 @@ impl Admin {
         state: JobState,
         limit: usize,
     ) -> Result<JobList, Error> {
+        self.jobs_of_task(topic, group, None, state, limit).await
+    }
+
+    /// Like [`jobs`](Self::jobs), but if `task` is given, only its jobs count. No index has the names, so each broker searches
+    /// its first 20,000 jobs plus 100 times `limit`. For the `flota` command.
+    ///
+    /// # Errors
+    ///
+    /// As [`jobs`](Self::jobs).
+    #[doc(hidden)]
+    pub async fn jobs_of_task(
+        &self,
+        topic: &str,
+        group: Option<&str>,
+        task: Option<&str>,
+        state: JobState,
+        limit: usize,
+    ) -> Result<JobList, Error> {
         check(topic)?;
         let mut scope = self.scope(Access::Read).await?;
         let (mut ranked, mut has_more) = (Vec::new(), false);
-        for (jobs, is_cut) in scope.each(|broker| broker.first_jobs(topic, group, state, limit)).await? {
+        for (jobs, is_cut) in scope.each(|broker| broker.first_jobs(topic, group, task, state, limit)).await? {
             ranked.extend(jobs);
             has_more |= is_cut;
         }
@@ -110,6 +133,7 @@ impl Broker {
         self,
         topic: &str,
         group: Option<&str>,
+        task: Option<&str>,
         state: JobState,
         limit: usize,
     ) -> Result<(Vec<(StreamId, ListedJob)>, bool), Error> {
@@ -119,19 +143,22 @@ impl Broker {
         let mut sources: BTreeMap<_, _> = sources.map(|(nth, source)| ((StreamId::MIN, nth), source)).collect();
         let mut found = BTreeMap::<(StreamId, usize, usize), ListedJob>::new();
         let (mut bytes, mut serial) = (BYTES.saturating_add(BYTES_PER_JOB.saturating_mul(limit as u64)), 0..);
+        let mut to_search = task.map(|_| SEARCHED.saturating_add(SEARCHED_PER_JOB.saturating_mul(limit)));
         for _ in 0..PAGES.saturating_add(limit) {
-            let Some(next) = sources.first_entry().filter(|_| bytes > 0) else { break };
+            let Some(next) = sources.first_entry().filter(|_| bytes > 0 && to_search != Some(0)) else { break };
             if found.len() >= wanted && found.last_key_value().is_some_and(|((last, ..), _)| *last <= next.key().0) {
                 break;
             }
             let ((_, nth), mut source) = next.remove_entry();
-            let page = source.read(&self, (wanted / (sources.len() + 1)).clamp(2, PAGE), &[]).await?;
+            let count = (to_search.unwrap_or(wanted) / (sources.len() + 1)).clamp(2, PAGE);
+            let page = source.read(&self, count, task, &[]).await?;
             bytes = bytes.saturating_sub(page.bytes);
             found.extend(page.jobs.into_iter().zip(&mut serial).map(|((rank, job), n)| ((rank, nth, n), job)));
             while found.len() > wanted {
                 found.pop_last();
             }
             if !source.is_exhausted() {
+                to_search = to_search.map(|left| left.saturating_sub(count));
                 sources.insert((page.last, nth), source);
             }
         }

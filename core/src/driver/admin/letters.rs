@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::dead::{id, partition, text};
+use super::task_names::task_in;
 use super::times::Cut;
 use super::{Access, Admin, Broker, PAGE, Scope, check, parse, words};
 use crate::config::Endpoint;
@@ -28,6 +29,7 @@ pub struct Letters {
     ids: Option<BTreeSet<String>>,
     entries: Option<BTreeMap<Endpoint, BTreeSet<StreamId>>>,
     group: Option<String>,
+    task: Option<String>,
     reason: Option<String>,
     partition: Option<u32>,
     since: Option<Moment>,
@@ -62,6 +64,12 @@ impl Letters {
     #[must_use]
     pub fn group(self, group: impl Into<String>) -> Self {
         Self { group: Some(group.into()), ..self }
+    }
+
+    /// Selects only the dead letters of this task, which the header `flota-task` names.
+    #[must_use]
+    pub fn task(self, name: impl Into<String>) -> Self {
+        Self { task: Some(name.into()), ..self }
     }
 
     /// Selects only dead letters whose reason contains `part`. The match is case-sensitive.
@@ -100,6 +108,7 @@ impl Letters {
         self.ids.as_ref().is_none_or(|ids| ids.contains(id))
             && self.partition.is_none_or(|wanted| partition(page, at) == wanted)
             && self.group.as_ref().is_none_or(|group| text(page, at, b"dead-group") == *group)
+            && self.task.as_ref().is_none_or(|name| task_in(page.headers(at)).is_some_and(|task| task == *name))
             && self.reason.as_ref().is_none_or(|part| text(page, at, b"dead-reason").contains(part.as_str()))
     }
 }

@@ -14,6 +14,8 @@ use crate::reply::Reply;
 
 /// How long a record outlives its last write.
 pub(in crate::driver) const RECORD_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
+/// A schedule counts as stopped after this silence. Schedulers report every 5 s, and the rest is for a deploy.
+pub(super) const SILENT_MS: u64 = 30_000;
 /// A record's age is read a few round trips before the time, so a heartbeat must be this much younger to count as later.
 const AGE_ERROR_MS: u64 = 1_000;
 
@@ -70,9 +72,7 @@ pub(in crate::driver) async fn read_schedule(
 ) -> Result<(Vec<ScheduleRecord>, u64), Error> {
     let (key, own) = (&key::schedule(member), &format!("{member} {identity}"));
     let read = |broker: Broker| async move {
-        let ttl_ms = broker.read(words(["PTTL", key.as_str()]), |reply| parse::number(reply).or(Some(0))).await?;
-        let record = broker.read(words(["HGETALL", key.as_str()]), |reply| Some(parse_record(reply, ttl_ms))).await?;
-        let Some(mut record) = record else { return Ok((None, broker.now_ms().await?)) };
+        let Some(mut record) = broker.schedule_record(key).await? else { return Ok((None, broker.now_ms().await?)) };
         // In this order, a heartbeat between the two reads cannot make this schedule look like another.
         let (any_ms, own_ms) = (broker.last_ran(member).await?, broker.last_ran(own).await?);
         let now_ms = broker.now_ms().await?;
@@ -99,6 +99,17 @@ fn parse_record(reply: &Reply, ttl_ms: u64) -> Option<ScheduleRecord> {
 }
 
 impl Broker {
+    /// The schedules in the index, as `TOPIC:NAME`, each with the time at which a scheduler last reported.
+    pub(super) async fn schedule_members(&self) -> Result<Vec<(String, u64)>, Error> {
+        let members = self.members(&key::SCHEDULES.into(), None, usize::MAX).await?.into_iter();
+        Ok(members.filter(|(member, _)| !member.contains(' ')).map(|(member, seen)| (member, seen.ms())).collect())
+    }
+
+    pub(super) async fn schedule_record(&self, key: &Key) -> Result<Option<ScheduleRecord>, Error> {
+        let ttl_ms = self.read(words(["PTTL", key.as_str()]), |reply| parse::number(reply).or(Some(0))).await?;
+        self.read(words(["HGETALL", key.as_str()]), |reply| Some(parse_record(reply, ttl_ms))).await
+    }
+
     /// The time of a member of the index of schedules, or 0.
     async fn last_ran(&self, member: &str) -> Result<u64, Error> {
         let time = |reply: &Reply| Some(reply.view().as_str().and_then(|ms| ms.parse().ok()).unwrap_or(0));

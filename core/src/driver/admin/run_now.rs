@@ -33,7 +33,7 @@ impl Admin {
             let mut found = Vec::new();
             for mut source in broker.job_sources(topic, group, JobState::Retrying).await? {
                 while !source.is_exhausted() {
-                    found.extend(source.read(&broker, SEARCHED, ids).await?.jobs.into_iter().map(|(_, job)| job));
+                    found.extend(source.read(&broker, SEARCHED, None, ids).await?.jobs.into_iter().map(|(_, job)| job));
                 }
             }
             Ok(found)

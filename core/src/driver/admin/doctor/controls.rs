@@ -9,14 +9,12 @@ use super::Finding;
 use super::probes::within;
 use super::text::{Commands, count, duration, name, quoted};
 use crate::diagnostic::Level;
+use crate::driver::admin::recurring::SILENT_MS;
 use crate::driver::admin::scope::join_all;
 use crate::driver::admin::{Admin, Broker, Snapshot, TopicKind};
 use crate::driver::client::Error;
 use crate::driver::controls::Registration;
 use crate::key;
-
-/// Schedulers report every 5 s. The rest is for a deploy.
-const SILENT_MS: u64 = 30_000;
 
 /// A schedule's record on one broker.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -48,15 +46,14 @@ pub(super) async fn check(
 }
 
 async fn schedules(broker: &Broker) -> Result<Vec<(String, Schedule)>, Error> {
-    let mut members = broker.members(&key::SCHEDULES.into(), None, usize::MAX).await?;
-    members.retain(|(member, _)| !member.contains(' '));
+    let members = broker.schedule_members().await?;
     let now_ms = if members.is_empty() { 0 } else { broker.now_ms().await? };
     let read = async |(member, seen_ms): (String, u64)| {
         let silent_ms = now_ms.saturating_sub(seen_ms);
         let next = if silent_ms >= SILENT_MS { broker.tick(&key::schedule(&member), "next").await? } else { None };
         Ok((member, Schedule { silent_ms, next_in_ms: next.map(|next| next.wrapping_sub(now_ms) as i64) }))
     };
-    join_all(members.into_iter().map(|(member, seen)| read((member, seen.ms()))).collect()).await.into_iter().collect()
+    join_all(members.into_iter().map(read).collect()).await.into_iter().collect()
 }
 
 fn stopped(member: &str, schedule: &Schedule, commands: &Commands) -> Option<Finding> {

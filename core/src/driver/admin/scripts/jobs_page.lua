@@ -1,14 +1,15 @@
 -- Reads the next jobs of a stream or a retry bucket, and shortens them on the server.
 -- KEYS: a stream, or a retry bucket's items and bodies.
 -- ARGV: the kind ('unread', 'released', 'running' or 'retry'), the group, 1 if Flota wrote the entries, the cursor; the
--- most jobs and bytes to examine, the most bytes of a value; then the ids to return, if not all.
+-- most jobs and bytes to examine, the most bytes of a value; the task or '' for all; then the ids, if not all.
 -- A cursor is the start of an XRANGE or XPENDING. In a bucket it is `SCORE ITEM` of the last job examined.
 -- Reply: {time, next cursor or '', rank of the last job examined, bytes examined, jobs}. A job is {rank, fields,
--- body size, message id, item, consumer, idle ms, deliveries}. A rank is an entry id, or a due time in that form.
+-- body size, message id, item, consumer, idle ms, deliveries, task or ''}. A rank is an entry id, or a due time in
+-- that form.
 local kind, group, is_copy, cursor = ARGV[1], ARGV[2], ARGV[3] == '1', ARGV[4]
 local most, budget, longest = tonumber(ARGV[5]), tonumber(ARGV[6]), tonumber(ARGV[7])
-local wanted = {}
-for i = 8, #ARGV do wanted[ARGV[i]] = true end
+local only_task, wanted = ARGV[8], {}
+for i = 9, #ARGV do wanted[ARGV[i]] = true end
 
 local ADDED = { attempt = true, origin = true, ['dead-last-error'] = true }
 local SENT = { payload = true, id = true, key = true, ['stored-ms'] = true }
@@ -27,6 +28,15 @@ local function shorten(fields, at)
   return kept, at.payload and #fields[at.payload] or size
 end
 
+-- The Java layout has all headers in one JSON object.
+local function task_of(fields, at)
+  local own, json = fields[at['h:flota-task']], fields[at.headers]
+  if own or not (json and string.find(json, '"flota-task"', 1, true)) then return own or '' end
+  local ok, headers = pcall(cjson.decode, json)
+  local task = ok and type(headers) == 'table' and headers['flota-task']
+  return type(task) == 'string' and task or ''
+end
+
 local jobs, bytes, rank = {}, 0, '0-0'
 local function add(fields, item, pending)
   local at = {}
@@ -34,10 +44,12 @@ local function add(fields, item, pending)
   for k = #fields - 1, 1, -2 do at[fields[k]], bytes = k + 1, bytes + #fields[k] + #fields[k + 1] + 16 end
   if not (is_copy or string.find(KEYS[1], 'stream:topic:', 1, true)) then at.payload = nil end   -- an adopted stream
   local id = string.sub(fields[at.id] or is_copy and fields[at.origin] or rank, 1, longest)
-  if #fields == 0 or #fields % 2 == 1 or #ARGV > 7 and not wanted[id] then return end
+  if #fields == 0 or #fields % 2 == 1 or #ARGV > 8 and not wanted[id] then return end
+  local task = task_of(fields, at)
+  if only_task ~= '' and task ~= only_task then return end
   local kept, size = shorten(fields, at)
-  local consumer = string.sub(pending[2] or '', 1, longest)
-  jobs[#jobs + 1] = { rank, kept, size, id, item, consumer, math.max(pending[3] or 0, 0), pending[4] or 0 }
+  local consumer, idle = string.sub(pending[2] or '', 1, longest), math.max(pending[3] or 0, 0)
+  jobs[#jobs + 1] = { rank, kept, size, id, item, consumer, idle, pending[4] or 0, string.sub(task, 1, longest) }
 end
 
 -- Each reader examines one job, and returns false at the end.

@@ -10,6 +10,7 @@ import { brokers } from './views/brokers.js';
 import { deadLetters } from './views/dead-letters.js';
 import { jobs } from './views/jobs.js';
 import { overview } from './views/overview.js';
+import { recurring } from './views/recurring.js';
 import { scheduled } from './views/scheduled.js';
 import { topic } from './views/topic.js';
 import { topics, topicsWithDeadLetters, topicsWithScheduled } from './views/topics.js';
@@ -24,6 +25,7 @@ const SECTIONS = new Map(Object.entries({
   jobs: [topics, jobs],
   'dead-letters': [topicsWithDeadLetters, deadLetters],
   scheduled: [topicsWithScheduled, scheduled],
+  recurring: [recurring],
 }));
 const SHORTEST_POLL_MS = 500;
 const LONGEST_POLL_MS = 2000;

@@ -49,7 +49,7 @@ export async function change(path, body, confirmation, describe) {
 /**
  * A button that ends the delay of a retry or a scheduled message.
  * @param {string} path
- * @param {{ topic: string, id: string, group?: string | null }} body
+ * @param {{ topic: string, id: string, group?: string | null, task?: string }} body
  * @param {string} text Explains the effect.
  */
 export function runNowButton(path, body, text) {

@@ -145,6 +145,7 @@ export interface LetterKey {
 
 export interface Letter extends LetterKey {
   id: string;
+  task: string | null;
   partition: number;
   group: string;
   reason: string;
@@ -156,6 +157,7 @@ export interface Letter extends LetterKey {
 
 export interface Scheduled extends Contents {
   id: string;
+  task: string | null;
   broker: string;
   partition: number;
   due_ms: number;
@@ -166,6 +168,7 @@ export type JobState = 'waiting' | 'running' | 'retrying';
 
 export interface Job {
   id: string;
+  task: string | null;
   group: string | null;
   broker: string;
   partition: number;
@@ -184,8 +187,11 @@ export interface JobList extends Paged {
   counts: Record<JobState, number>;
   waiting_is_lower_bound: boolean;
   groups: string[];
+  tasks: string[];
   listed: number;
   has_more: boolean;
+  /** The brokers stopped reading before the list was full. */
+  is_cut_short: boolean;
   missed: string[];
   jobs: Job[];
   opened: Job | null;
@@ -243,6 +249,7 @@ export interface LetterList extends Paged {
   older: string | null;
   matches: number;
   groups: { text: string; count: number }[];
+  tasks: string[];
   reasons: { text: string; count: number }[];
   letters: Letter[];
   keys?: LetterKey[];
@@ -253,6 +260,22 @@ export interface ScheduledList extends Paged {
   overdue: number;
   listed: number;
   messages: Scheduled[];
+}
+
+export interface Schedule {
+  topic: string;
+  has_topic: boolean;
+  name: string;
+  schedule: string | null;
+  state: 'running' | 'overdue' | 'stopped';
+  next_ms: number | null;
+  last_ms: number | null;
+}
+
+export interface ScheduleList extends Paged {
+  matches: number;
+  missed: string[];
+  schedules: Schedule[];
 }
 
 /** The address in the URL's fragment: `#/SECTION/NAME?PARAMS`. */

@@ -25,6 +25,7 @@ mod metrics;
 mod poll;
 mod replay_all;
 mod routes;
+mod schedules;
 mod text;
 mod topics;
 mod tracked;

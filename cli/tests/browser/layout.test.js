@@ -35,20 +35,24 @@ function inspect() {
 test('every view is readable and fits, in light and dark, on a desktop and a phone', async (t) => {
   const lab = new Lab(t);
   const broker = await lab.broker('--maxmemory', '64mb');
-  const [topic, group] = ['t'.repeat(100), 'g'.repeat(100)];
-  lab.run(['send', topic, '--header', `note=${'h'.repeat(300)}`], lines(2, () => 'b'.repeat(3000)));
+  const [topic, group, name] = ['t'.repeat(100), 'g'.repeat(100), 'k'.repeat(100)];
+  const task = ['--header', `flota-task=${name}`];
+  lab.run(['send', topic, '--header', `note=${'h'.repeat(300)}`, ...task], lines(2, () => 'b'.repeat(3000)));
   await lab.reject(topic, group, 2, `echo ${'r'.repeat(300)} >&2; exit 1`);
-  lab.run(['send', topic, 'waiting']);
-  lab.run(['send', topic, 's'.repeat(500), '--delay', '1d']);
+  lab.run(['send', topic, 'waiting', ...task]);
+  lab.run(['send', topic, 's'.repeat(500), '--delay', '1d', ...task]);
+  lab.start(['recur', topic, 'x', '--name', 'n'.repeat(100), '--cron', '0 3 29 2 *', '--zone', 'America/Sao_Paulo']);
   broker.cli('XREADGROUP', 'GROUP', group, 'w'.repeat(300), 'STREAMS', `stream:topic:${topic}:p:0`, '>');
   lab.run(['send', topic, 'b'.repeat(3000)]);
   const retry = `redis.call('ZADD', KEYS[1], 4e12, 0); redis.call('ZADD', KEYS[2], 4e12, '0:1-0')
     redis.call('HSET', KEYS[2] .. ':body', '0:1-0', cmsgpack.pack(ARGV))`;
   const [index, failure] = [`streaming:mq:retry:${topic}:${group}`, `2 ${'w'.repeat(60)} ${'r'.repeat(256)}`];
-  const fields = ['payload', 'b'.repeat(3000), 'dead-last-error', failure, 'attempt', '2', 'origin', '1-0'];
+  const fields = ['payload', 'b'.repeat(3000), 'dead-last-error', failure, 'attempt', '2', 'origin', '1-0', 'h:flota-task', name];
   broker.cli('EVAL', retry, '2', index, `${index}:0`, ...fields);
   const { url } = await lab.dash('--allow-changes', '--broker', `${broker.address},127.0.0.1:${await freePort()}`);
-  const views = ['', 'brokers', 'topics', `topics/${topic}`, 'scheduled', `scheduled/${topic}`, 'dead-letters', `dead-letters/${topic}`];
+  const views = [
+    '', 'brokers', 'topics', `topics/${topic}`, 'recurring', 'scheduled', `scheduled/${topic}`, 'dead-letters', `dead-letters/${topic}`,
+  ];
   const page = await lab.open(browser, url);
   const check = async (view) => {
     for (const [colorScheme, width] of [['light', 1360], ['dark', 1360], ['light', 360], ['dark', 360]]) {

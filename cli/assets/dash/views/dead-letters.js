@@ -6,6 +6,7 @@ import { h, redraw } from '../dom.js';
 import { count, number, relative, sentence, utc } from '../format.js';
 import { contents, preview } from '../payload.js';
 import { href, hrefWith, topicHref } from '../route.js';
+import { taskColumn, taskFilter } from '../tasks.js';
 import { choice, drawer, drawerLink, empty, facts, heading, notice, pager, searchBox, table, when } from '../widgets.js';
 
 /** @import { Contents, Letter, LetterKey, LetterList, Route, Status, View } from '../types.js' */
@@ -41,6 +42,7 @@ export const deadLetters = {
       h('div.card', null,
         h('div.toolbar', null,
           searchBox('Search reason, body, headers or id', route),
+          taskFilter(data.tasks, route),
           choice('Group', 'group', group, [['', 'All groups'], ...options]),
           status.allow_changes && data.total > 0 && h('button', { onclick: () => replayAll(route) }, 'Replay all matching')),
         data.matches > 1 && reasons(data),
@@ -56,8 +58,8 @@ export const deadLetters = {
  * @param {Route} route
  * @param {Route['params']} extra
  */
-function listPath({ name, params: { q, group, before } }, extra = {}) {
-  return withQuery('api/dead-letters', { topic: name, q, group, before, ...extra });
+function listPath({ name, params: { q, group, task, before } }, extra = {}) {
+  return withQuery('api/dead-letters', { topic: name, q, group, task, before, ...extra });
 }
 
 /** @param {LetterKey} letter */
@@ -125,11 +127,11 @@ function actions(data, route) {
  * Counts the matches in all windows, and after a confirmation replays exactly those.
  * @param {Route} route
  */
-async function replayAll({ name: topic, params: { q, group } }) {
+async function replayAll({ name: topic, params: { q, group, task } }) {
   if (isCounting) return;
   isCounting = true;
   showToast('info', 'Counting the matching dead letters…');
-  const filter = { topic, q, group: group || undefined };
+  const filter = { topic, q, group: group || undefined, task: task || undefined };
   /** @type {{ matches: number, until: object, missed: string[] } | void} */
   const found = await send('api/dead-letters/count', filter).catch((error) => showToast('error', sentence(asApiError(error).message)));
   isCounting = false;
@@ -137,7 +139,8 @@ async function replayAll({ name: topic, params: { q, group } }) {
   const missed = found.missed.length ? ` Dead letters on ${found.missed.join(', ')} could not be read, and are left out.` : '';
   if (found.matches === 0) return showToast(missed ? 'warn' : 'info', `No dead letter matches.${missed}`);
   hideToast();
-  const which = `${group ? `of group ${group}` : 'of all groups'}${q?.trim() ? ` that contain “${q.trim()}”` : ''}`;
+  const owners = `${task ? `of task ${task} and ` : ''}${group ? `of group ${group}` : 'of all groups'}`;
+  const which = `${owners}${q?.trim() ? ` that contain “${q.trim()}”` : ''}`;
   const text = `All dead letters ${which} are delivered again, each only to the group in which it failed.${missed}`;
   const question = { title: `Replay ${count(found.matches, 'dead letter')}?`, text, button: 'Replay all' };
   const describe = (/** @type {{ replayed: number }} */ { replayed }) =>
@@ -185,6 +188,7 @@ function letterTable({ letters }, status) {
   /** @type {import('../widgets.js').Column<Letter>[]} */
   const columns = [
     { label: 'Reason', style: 'text.wide', cell: ({ broker, entry, reason }) => drawerLink({ broker, entry }, reason || 'no reason') },
+    ...taskColumn(letters, true),
     { label: 'Body', style: 'text.wide', cell: (letter) => preview(letter.body) },
     { label: 'Group', style: 'name', cell: (letter) => letter.group },
     { label: 'Attempts', style: 'num', cell: (letter) => number(letter.attempts) },
@@ -212,6 +216,7 @@ function details({ name: topic, params: { broker, entry, before } }, status) {
     h('pre.reason', null, letter.reason),
     facts([
       ['Message id', h('span.mono', null, letter.id)],
+      ['Task', letter.task],
       ['Group', letter.group],
       ['Attempts', number(letter.attempts)],
       ['Sent', time(letter.first_ms)],

@@ -6,6 +6,7 @@ import { h } from '../dom.js';
 import { count, number, relative, utc } from '../format.js';
 import { contents, preview } from '../payload.js';
 import { href, topicHref } from '../route.js';
+import { taskColumn } from '../tasks.js';
 import { badge, drawer, drawerLink, empty, facts, heading, notice, pager, table } from '../widgets.js';
 
 /** @import { Scheduled, ScheduledList, Status, View } from '../types.js' */
@@ -20,6 +21,7 @@ export const scheduled = {
     /** @type {import('../widgets.js').Column<Scheduled>[]} */
     const columns = [
       { label: 'Due', style: 'due.wide', cell: due },
+      ...taskColumn(data.messages, false),
       { label: 'Body', style: 'text.wide', cell: (message) => preview(message.body) },
       { label: 'Time', style: 'due.wide', cell: (message) => utc(message.due_ms) },
       { label: 'Broker', style: 'name', cell: (message) => message.broker },
@@ -52,6 +54,7 @@ function details(topic, message, status) {
   const content = message && [
     facts([
       ['Message id', h('span.mono', null, message.id)],
+      ['Task', message.task],
       ['Due', `${utc(message.due_ms)} (${relative(message.due_ms, status.now_ms)})`],
       ['Stored on', `${message.broker}, for partition ${message.partition}`],
     ]),

@@ -13,8 +13,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::changes::{Body, Peer, apply, missed};
-use super::listings::available_admin;
-use super::messages::{MOST_GROUPS, PAGE, PREVIEW_BYTES, VALUE_BYTES};
+use super::listings::{JOBS, JobFilter, available_admin};
+use super::messages::{MOST_GROUPS, PAGE, PREVIEW_BYTES, VALUE_BYTES, task_names};
 use super::poll::Reading;
 use super::refusal::{Refusal, Reply};
 use super::views::with_status;
@@ -26,6 +26,7 @@ use crate::output::total;
 pub(super) struct JobsQuery {
     topic: String,
     group: Option<String>,
+    task: Option<String>,
     state: Option<args::State>,
     #[serde(default)]
     page: usize,
@@ -40,7 +41,8 @@ pub(super) async fn list(State(app): State<Arc<App>>, query: Result<Query<JobsQu
     let Query(query) = query?;
     let (reading, group) = (app.readings.latest().await?, query.group.as_deref());
     let (topic, state) = (known(&reading, &query.topic, group)?, query.state.unwrap_or(args::State::Waiting));
-    let listing = app.listings.jobs(&query.topic, group, state.into(), reading.snapshot.taken_ms).await?;
+    let filter = JobFilter { group: query.group.clone(), task: query.task.clone(), state: state.into() };
+    let listing = app.listings.jobs(&query.topic, filter, reading.snapshot.taken_ms).await?;
     let groups: Vec<&GroupSnapshot> =
         topic.groups.iter().filter(|it| group.is_none_or(|name| it.name == name)).collect();
     let sum = |count: fn(&GroupSnapshot) -> u64| total(groups.iter().map(|group| count(group)));
@@ -60,8 +62,10 @@ pub(super) async fn list(State(app): State<Arc<App>>, query: Result<Query<JobsQu
         },
         "waiting_is_lower_bound": groups.iter().any(|group| group.lag_is_lower_bound),
         "groups": topic.groups.iter().take(MOST_GROUPS).map(|group| text::name(&group.name)).collect::<Value>(),
+        "tasks": task_names(jobs.iter().filter_map(ListedJob::task)),
         "listed": jobs.len(),
         "has_more": listing.list.has_more,
+        "is_cut_short": listing.list.has_more && jobs.len() < JOBS,
         "missed": listing.missed,
         "page": page,
         "pages": pages,
@@ -78,18 +82,21 @@ pub(super) struct RetryKey {
     topic: String,
     group: String,
     id: String,
+    /// The task to which the viewer has limited the listing.
+    task: Option<String>,
 }
 
 /// Takes the retry from the group's listing, so that a click never searches all retries.
 pub(super) async fn run_retry(State(app): State<Arc<App>>, ConnectInfo(peer): Peer, body: Body<RetryKey>) -> Reply {
-    let RetryKey { topic, group, id } = body?.0;
+    let RetryKey { topic, group, id, task } = body?.0;
     let (reading, admin) = (app.readings.latest().await?, available_admin(&app.client)?);
     let what = format!("run retry {id} of group {group} of topic {topic} now");
     apply(Arc::clone(&app), peer, what, Some(topic.clone()), async move {
         known(&reading, &topic, Some(&group))?;
         // A cached listing of this group may be older than the viewer's listing of all groups.
         app.listings.invalidate(&topic).await;
-        let listing = app.listings.jobs(&topic, Some(&group), JobState::Retrying, reading.snapshot.taken_ms).await?;
+        let filter = JobFilter { group: Some(group), task, state: JobState::Retrying };
+        let listing = app.listings.jobs(&topic, filter, reading.snapshot.taken_ms).await?;
         let jobs: Vec<ListedJob> = listing.list.jobs.iter().filter(|job| job.id == id).cloned().collect();
         Ok(json!({ "run": admin.retry_now(&topic, &jobs).await?, "missed": missed(&admin) }))
     })
@@ -133,6 +140,7 @@ fn row(job: &ListedJob, body_bytes: usize) -> Value {
     body["truncated"] = (job.body_size > job.body.len().min(body_bytes) as u64).into();
     json!({
         "id": text::name(&job.id),
+        "task": job.task().map(text::name),
         "group": job.group.as_deref().map(text::name),
         "broker": job.broker.to_string(),
         "partition": job.partition,

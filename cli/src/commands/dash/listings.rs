@@ -1,4 +1,4 @@
-//! Cached listings of dead letters, scheduled messages and jobs.
+//! Cached listings of dead letters, scheduled messages, jobs and schedules.
 //!
 //! Viewers of one topic share a listing, and searches run on the cached copy. Only one listing is read at a time, with a
 //! pause after it, so viewers of different topics cannot raise the load on the brokers beyond a fixed limit either.
@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use flota_core::driver::{Admin, DeadLetter, JobList, JobState, ScheduledMessage};
+use flota_core::driver::{Admin, DeadLetter, JobList, JobState, ListedSchedule, ScheduledMessage};
 use flota_tokio::{Client, StreamId};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -22,13 +22,15 @@ const LISTING_BYTES: usize = 8 << 20;
 /// The earliest scheduled messages that are listed.
 const SCHEDULED: usize = 200;
 /// The first jobs of a state that are listed.
-const JOBS: usize = 500;
+pub(super) const JOBS: usize = 500;
 /// The listings kept of each kind.
 const CACHED: usize = 8;
 /// A listing is reused for this long, even if the topic's count has changed.
 const SHORTEST_REUSE: Duration = Duration::from_secs(2);
 /// A listing is reused for this long if the topic's count is unchanged.
 const LONGEST_REUSE: Duration = Duration::from_secs(15);
+/// Up to [`LONGEST_REUSE`], a listing is reused for this many times as long as it took to read. A search for a task is slow.
+const REUSE_PER_READ: u32 = 10;
 /// The shortest pause between two reads. A read that took longer is followed by a pause of its own length.
 const PAUSE: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(12);
@@ -46,9 +48,17 @@ pub(super) struct Searchable {
     pub(super) text: String,
 }
 
-/// The first jobs of one state.
-pub(super) struct Jobs {
-    pub(super) list: JobList,
+/// The jobs that a listing selects.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct JobFilter {
+    pub(super) group: Option<String>,
+    pub(super) task: Option<String>,
+    pub(super) state: JobState,
+}
+
+/// A list from the available brokers.
+pub(super) struct Partial<T> {
+    pub(super) list: T,
     /// The brokers that could not be read.
     pub(super) missed: Vec<String>,
 }
@@ -57,7 +67,8 @@ pub(super) struct Listings {
     reader: Arc<Reader>,
     dead: Arc<Cache<Window>>,
     scheduled: Arc<Cache<Vec<ScheduledMessage>>>,
-    jobs: Arc<Cache<Jobs>>,
+    jobs: Arc<Cache<Partial<JobList>>>,
+    schedules: Arc<Cache<Partial<Vec<ListedSchedule>>>>,
 }
 
 impl Listings {
@@ -68,6 +79,7 @@ impl Listings {
             dead: Arc::new(Cache(Mutex::default())),
             scheduled: Arc::new(Cache(Mutex::default())),
             jobs: Arc::new(Cache(Mutex::default())),
+            schedules: Arc::new(Cache(Mutex::default())),
         }
     }
 
@@ -83,15 +95,23 @@ impl Listings {
         self.get(&self.scheduled, key, count, move |admin| read_scheduled(admin, topic)).await
     }
 
-    /// The first jobs of one group or of all. Jobs replace each other while their count stays the same, so `taken_ms`, the
+    /// The first jobs that match `filter`. Jobs replace each other while their count stays the same, so `taken_ms`, the
     /// time of the latest reading, stands in for the count.
-    pub(super) async fn jobs(&self, topic: &str, group: Option<&str>, state: JobState, taken_ms: u64) -> Listing<Jobs> {
-        let (topic, group) = (topic.to_string(), group.map(String::from));
-        let key = Key { topic: topic.clone(), before: None, jobs: Some((group.clone(), state)) };
+    pub(super) async fn jobs(&self, topic: &str, filter: JobFilter, taken_ms: u64) -> Listing<Partial<JobList>> {
+        let (key, topic) = (Key { topic: topic.into(), before: None, jobs: Some(filter.clone()) }, topic.to_string());
         let read = move |admin: Admin| async move {
-            Ok(Jobs { list: admin.jobs(&topic, group.as_deref(), state, JOBS).await?, missed: missed(&admin) })
+            let JobFilter { group, task, state } = filter;
+            let list = admin.jobs_of_task(&topic, group.as_deref(), task.as_deref(), state, JOBS).await?;
+            Ok(Partial { list, missed: missed(&admin) })
         };
         self.get(&self.jobs, key, taken_ms, read).await
+    }
+
+    /// The schedules of all topics. `taken_ms` is as for [`jobs`](Self::jobs).
+    pub(super) async fn schedules(&self, taken_ms: u64) -> Listing<Partial<Vec<ListedSchedule>>> {
+        let read =
+            |admin: Admin| async move { Ok(Partial { list: admin.schedules(None).await?, missed: missed(&admin) }) };
+        self.get(&self.schedules, Key::default(), taken_ms, read).await
     }
 
     /// Discards the topic's listings after a change, including one that is being read.
@@ -130,8 +150,9 @@ impl Listings {
                     sleep_until(*next_read).await;
                     let started = Instant::now();
                     let listing = reader.read(read).await;
-                    *next_read = Instant::now() + started.elapsed().clamp(PAUSE, SHORTEST_REUSE);
-                    cache.insert(Entry { key, count, read: Instant::now(), listing: listing.clone() });
+                    let took = started.elapsed();
+                    *next_read = Instant::now() + took.clamp(PAUSE, SHORTEST_REUSE);
+                    cache.insert(Entry { key, count, read: Instant::now(), took, listing: listing.clone() });
                     listing
                 }
             };
@@ -166,18 +187,18 @@ pub(super) fn available_admin(client: &Client) -> Result<Admin, Refusal> {
     }
 }
 
-#[derive(PartialEq, Eq)]
+#[derive(Default, PartialEq, Eq)]
 struct Key {
     topic: String,
     before: Option<StreamId>,
-    /// The group and state of a listing of jobs.
-    jobs: Option<(Option<String>, JobState)>,
+    jobs: Option<JobFilter>,
 }
 
 struct Entry<T> {
     key: Key,
     count: u64,
     read: Instant,
+    took: Duration,
     listing: Listing<T>,
 }
 
@@ -188,7 +209,11 @@ impl<T> Cache<T> {
     fn find(&self, key: &Key, count: u64) -> Option<Listing<T>> {
         let entries = self.entries();
         let entry = entries.iter().find(|entry| entry.key == *key)?;
-        let reuse = if entry.count == count && entry.listing.is_ok() { LONGEST_REUSE } else { SHORTEST_REUSE };
+        let reuse = match entry.listing {
+            Ok(_) if entry.count == count => LONGEST_REUSE,
+            Ok(_) => (entry.took * REUSE_PER_READ).clamp(SHORTEST_REUSE, LONGEST_REUSE),
+            Err(_) => SHORTEST_REUSE,
+        };
         (entry.read.elapsed() < reuse).then(|| entry.listing.clone())
     }
 

@@ -1,7 +1,7 @@
 //! The JSON of dead letters and scheduled messages.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::Json;
@@ -23,6 +23,7 @@ use crate::output::first_line;
 pub(super) const PAGE: usize = 50;
 const TOP_REASONS: usize = 5;
 pub(super) const MOST_GROUPS: usize = 100;
+const MOST_TASKS: usize = 200;
 const MOST_HEADERS: usize = 50;
 const MOST_SEARCH_WORDS: usize = 8;
 /// The bytes of a body or reason in a table row.
@@ -41,6 +42,7 @@ pub(super) struct DeadLettersQuery {
     #[serde(default)]
     q: String,
     group: Option<String>,
+    task: Option<String>,
     /// The `older` value of the previous window.
     before: Option<String>,
     #[serde(default)]
@@ -50,24 +52,26 @@ pub(super) struct DeadLettersQuery {
     keys: bool,
 }
 
-/// The search words and the group that the page has selected.
+/// The search words, the group and the task that the page has selected.
 pub(super) struct Filter {
     words: Vec<String>,
     group: Option<String>,
+    task: Option<String>,
 }
 
 impl Filter {
-    pub(super) fn new(search: &str, group: Option<String>) -> Result<Self, Refusal> {
+    pub(super) fn new(search: &str, group: Option<String>, task: Option<String>) -> Result<Self, Refusal> {
         let words: Vec<String> = search.to_lowercase().split_whitespace().map(String::from).collect();
         if words.len() > MOST_SEARCH_WORDS {
             return Err(Refusal::bad_request(format!("search for at most {MOST_SEARCH_WORDS} words")));
         }
-        Ok(Self { words, group })
+        Ok(Self { words, group, task })
     }
 
     /// `searchable` is the dead letter's text in lower case.
     pub(super) fn matches(&self, letter: &DeadLetter, searchable: &str) -> bool {
         self.group.as_ref().is_none_or(|group| text::name(&letter.group) == *group)
+            && self.task.as_ref().is_none_or(|name| letter.task().is_some_and(|task| text::name(&task) == *name))
             && self.words.iter().all(|word| searchable.contains(word))
     }
 }
@@ -81,7 +85,7 @@ pub(super) async fn dead_letters(
     let total = counts(&reading, &query.topic)?.dead;
     let window =
         app.listings.dead_letters(&query.topic, query.before.as_deref().map(entry_id).transpose()?, total).await?;
-    let filter = Filter::new(&query.q, query.group)?;
+    let filter = Filter::new(&query.q, query.group, query.task)?;
     let matches = window.letters.iter().filter(|it| filter.matches(&it.letter, &it.text));
     let matches: Vec<&DeadLetter> = matches.map(|it| &it.letter).collect();
     let pages = matches.len().div_ceil(PAGE).max(1);
@@ -94,6 +98,7 @@ pub(super) async fn dead_letters(
         "page": page,
         "pages": pages,
         "groups": most_frequent(window.letters.iter().map(|it| &*it.letter.group), MOST_GROUPS),
+        "tasks": task_names(window.letters.iter().filter_map(|it| it.letter.task())),
         "reasons": most_frequent(matches.iter().map(|letter| first_line(&letter.reason)), TOP_REASONS),
         "letters": matches.iter().skip((page - 1) * PAGE).take(PAGE).map(|letter| row(letter)).collect::<Value>(),
     });
@@ -155,6 +160,7 @@ pub(super) async fn scheduled(
     let row = |message: &ScheduledMessage| {
         let mut row = json!({
             "id": message.id.to_string(),
+            "task": message.task().as_deref().map(text::name),
             "broker": message.broker.to_string(),
             "partition": message.partition,
             "due_ms": message.due_ms,
@@ -182,6 +188,11 @@ pub(super) fn entry_id(text: &str) -> Result<StreamId, Refusal> {
         .ok_or_else(|| Refusal::bad_request(format!("{text:?} is not an entry id, such as 1700000000000-0")))
 }
 
+/// The names that the page suggests in its filter, each once and in order.
+pub(super) fn task_names(names: impl Iterator<Item = impl AsRef<str> + Ord>) -> Value {
+    names.collect::<BTreeSet<_>>().iter().take(MOST_TASKS).map(|name| text::name(name.as_ref())).collect()
+}
+
 /// Fails for an unknown topic, so that made-up names cause no reads.
 fn counts(reading: &Reading, topic: &str) -> Result<Counts, Refusal> {
     known(reading, topic, None).map(|topic| topic.counts)
@@ -190,6 +201,7 @@ fn counts(reading: &Reading, topic: &str) -> Result<Counts, Refusal> {
 fn row(letter: &DeadLetter) -> Value {
     json!({
         "id": text::name(&letter.id),
+        "task": letter.task().as_deref().map(text::name),
         "broker": letter.broker.to_string(),
         "entry": letter.entry.to_string(),
         "partition": letter.partition,

@@ -31,14 +31,15 @@ pub(super) struct Matching {
     #[serde(default)]
     q: String,
     group: Option<String>,
+    task: Option<String>,
     /// The last entry to replay, by broker.
     until: Option<BTreeMap<String, String>>,
 }
 
 pub(super) async fn count(State(app): State<Arc<App>>, body: Body<Matching>) -> Reply {
-    let Matching { topic, q, group, .. } = body?.0;
+    let Matching { topic, q, group, task, .. } = body?.0;
     known(&*app.readings.latest().await?, &topic, None)?;
-    let (filter, admin) = (Filter::new(&q, group)?, available_admin(&app.client)?);
+    let (filter, admin) = (Filter::new(&q, group, task)?, available_admin(&app.client)?);
     let _turn = TURN.lock().await;
     let mut pages = admin.dead_letter_pages(&topic, Letters::all())?;
     let (mut matches, mut until) = (0, BTreeMap::new());
@@ -50,13 +51,14 @@ pub(super) async fn count(State(app): State<Arc<App>>, body: Body<Matching>) -> 
 }
 
 pub(super) async fn replay(State(app): State<Arc<App>>, ConnectInfo(peer): Peer, body: Body<Matching>) -> Reply {
-    let Matching { topic, q, group, until } = body?.0;
+    let Matching { topic, q, group, task, until } = body?.0;
     let until = until.ok_or_else(|| Refusal::bad_request("`until` is missing; count the dead letters first"))?;
     let until = until.into_iter().map(|(broker, entry)| Ok((broker, entry_id(&entry)?)));
     let until = until.collect::<Result<BTreeMap<_, _>, Refusal>>()?;
     let groups = group.as_ref().map_or_else(|| "all groups".into(), |group| format!("group {group}"));
-    let what = format!("replay all dead letters of topic {topic} and {groups} that match {q:?}");
-    let (filter, admin) = (Filter::new(&q, group)?, available_admin(&app.client)?);
+    let of_task = task.as_ref().map(|task| format!(" and task {task:?}")).unwrap_or_default();
+    let what = format!("replay all dead letters of topic {topic} and {groups}{of_task} that match {q:?}");
+    let (filter, admin) = (Filter::new(&q, group, task)?, available_admin(&app.client)?);
     apply(app, peer, what, Some(topic.clone()), async move {
         let (_turn, mut replayed) = (TURN.lock().await, 0);
         match replay_pages(&admin, &topic, &filter, &until, &mut replayed).await {

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::auth::Auth;
 use super::refusal::Refusal;
-use super::{App, assets, changes, guard, jobs, messages, replay_all, topics, tracked, views};
+use super::{App, assets, changes, guard, jobs, messages, replay_all, schedules, topics, tracked, views};
 
 /// The largest request body. It holds a selection of several thousand dead letters.
 const BODY_BYTES: usize = 512 << 10;
@@ -42,6 +42,7 @@ pub(super) fn router(app: &Arc<App>) -> Router {
         .route("/api/dead-letters", get(messages::dead_letters))
         .route("/api/dead-letter", get(messages::dead_letter))
         .route("/api/scheduled", get(messages::scheduled))
+        .route("/api/schedules", get(schedules::list))
         .route("/api/jobs", get(jobs::list))
         .route("/metrics", get(metrics))
         .route_layer(from_fn_with_state(Arc::clone(app), guard::check_token))

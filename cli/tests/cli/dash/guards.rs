@@ -19,7 +19,8 @@ const CHANGES: [&str; 10] = [
     "scheduled/cancel",
     "brokers/dismiss",
 ];
-const READS: [&str; 8] = ["overview", "brokers", "topics", "topic", "dead-letters", "dead-letter", "scheduled", "jobs"];
+const READS: [&str; 9] =
+    ["overview", "brokers", "topics", "topic", "dead-letters", "dead-letter", "scheduled", "schedules", "jobs"];
 
 fn absent_broker() -> String {
     format!("127.0.0.1:{}", free_tcp_port())

@@ -72,3 +72,21 @@ fn replay_all_covers_the_counted_matches_of_every_window_once() {
     assert_eq!(replay()["replayed"], 0, "the messages that failed again were not confirmed");
     assert_eq!(count(json!({ "topic": "t" }))["missed"], missed);
 }
+
+#[test]
+fn a_retry_beyond_the_first_listing_is_found_by_its_task_and_run() {
+    require_redis!();
+    let redis = Redis::start();
+    create_group(&redis, "t", "g");
+    add_retries(&redis, 600);
+    let add = "redis.call('HSET', KEYS[1] .. ':body', '0:9999-0', cmsgpack.pack(ARGV)) \
+               redis.call('ZADD', KEYS[1], 4102444800001, '0:9999-0')";
+    let fields = ["payload", "{}", "id", "last", "h:flota-task", "mail", "attempt", "2", "origin", "9999-0"];
+    assert_eq!(redis.text(&[&["EVAL", add, "1", "streaming:mq:retry:t:g:0"], &fields[..]].concat()), "");
+    let dash = Dash::start(&redis.address(), &["--allow-changes"]);
+    dash.until("/api/jobs?topic=t&state=retrying", |view| view["listed"] == 500 && view["tasks"] == json!([]));
+    let view = dash.get("/api/jobs?topic=t&state=retrying&task=mail").json();
+    assert_eq!([&view["listed"], &view["has_more"], &view["tasks"]], [&json!(1), &json!(false), &json!(["mail"])]);
+    let retry = json!({ "topic": "t", "group": "g", "id": "last", "task": "mail" });
+    assert_eq!(dash.post("/api/jobs/run", &retry).json()["run"], 1);
+}

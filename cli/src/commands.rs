@@ -23,6 +23,7 @@ pub(crate) mod push;
 pub(crate) mod recur;
 pub(crate) mod roster;
 pub(crate) mod scheduled;
+mod schedules;
 pub(crate) mod send;
 pub(crate) mod serve;
 pub(crate) mod subscribe;

@@ -157,6 +157,11 @@ pub(crate) fn one_line(text: &str) -> String {
     })
 }
 
+/// The first `most` characters, and three dots if there are more.
+pub(crate) fn shorten(text: &str, most: usize) -> String {
+    text.char_indices().nth(most).map_or_else(|| text.into(), |(end, _)| format!("{}...", &text[..end]))
+}
+
 /// The start of a handler's error, without the traceback that may follow it.
 pub(crate) fn first_line(reason: &str) -> &str {
     reason.lines().find(|line| !line.trim().is_empty()).unwrap_or(reason)
@@ -213,6 +218,16 @@ impl Cell {
         Self { text: one_line(&text.to_string()), right: false, paint: None }
     }
 
+    /// The text, or a dash.
+    pub(crate) fn optional(text: Option<impl fmt::Display>) -> Self {
+        text.map_or_else(|| Self::text("-"), Self::text)
+    }
+
+    /// The name of a task, or a dash. Only a name that is too long to be valid is shortened.
+    pub(crate) fn task(name: Option<&str>) -> Self {
+        Self::optional(name.map(|name| shorten(name, 100)))
+    }
+
     pub(crate) fn number(number: impl fmt::Display) -> Self {
         Self { right: true, ..Self::text(number) }
     }
@@ -238,6 +253,16 @@ impl Table {
     pub(crate) fn row(&mut self, cells: Vec<Cell>) {
         assert_eq!(cells.len(), self.headings.len());
         self.rows.push(cells);
+    }
+
+    /// Removes the column with this heading if it has only dashes.
+    pub(crate) fn without_empty(mut self, heading: &str) -> Self {
+        let is_empty = |column: &usize| self.rows.iter().all(|row| row[*column].text == "-");
+        if let Some(column) = self.headings.iter().position(|it| *it == heading).filter(is_empty) {
+            self.headings.remove(column);
+            self.rows.iter_mut().for_each(|row| drop(row.remove(column)));
+        }
+        self
     }
 
     pub(crate) fn render(&self, style: Style) -> String {

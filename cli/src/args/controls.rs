@@ -109,29 +109,32 @@ pub(crate) struct JobWaitArgs {
     pub(crate) timeout: Option<Duration>,
 }
 
-/// Send a message at every tick of a schedule, until stopped
+/// Send a message at every tick of a schedule, or list the schedules
 ///
-/// Run it in any number of processes with the same TOPIC and --name; together they send each tick once. Each message has
-/// the header flota-tick with the time of its tick. A new or changed schedule starts from the present.
+/// The command runs until it is stopped. Run it in any number of processes with the same TOPIC and --name; together they
+/// send each tick once. Each message has the header flota-tick with the time of its tick. A new or changed schedule
+/// starts from the present.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("schedule").required(true)), mut_arg("name", |fleet| fleet.long("fleet-name")))]
 #[command(override_usage = "flota recur [OPTIONS] --name <NAME> <--cron <EXPR>|--every <DURATION>> <TOPIC> <BODY>
-       flota recur [OPTIONS] --name <NAME> --forget <TOPIC>")]
+       flota recur [OPTIONS] --name <NAME> --forget <TOPIC>
+       flota recur [OPTIONS] --list [TOPIC]")]
 #[command(after_help = examples(&[
     ("Every night at three in Madrid", "flota recur db backup --name nightly --cron '0 3 * * *' --zone Europe/Madrid"),
     ("Every five minutes", "flota recur feeds refresh --name feeds --every 5m"),
+    ("List all schedules with their next tick", "flota recur --list"),
     ("Retire a schedule, once its processes have stopped", "flota recur feeds --name feeds --forget"),
 ]))]
 pub(crate) struct RecurArgs {
-    /// The topic to send to
-    #[arg(value_parser = name)]
-    pub(crate) topic: String,
-    /// The body of each message; required unless --forget is given
-    #[arg(required_unless_present = "forget", conflicts_with = "forget")]
+    /// The topic to send to; required unless --list is given
+    #[arg(value_parser = name, required_unless_present = "list")]
+    pub(crate) topic: Option<String>,
+    /// The body of each message; required unless --forget or --list is given
+    #[arg(required_unless_present_any = ["forget", "list"], conflicts_with = "forget")]
     pub(crate) body: Option<OsString>,
     /// The name of the schedule within the topic
-    #[arg(id = "schedule_name", long = "name", value_name = "NAME", value_parser = name)]
-    pub(crate) name: String,
+    #[arg(id = "schedule_name", long = "name", value_name = "NAME", value_parser = name, required_unless_present = "list")]
+    pub(crate) name: Option<String>,
     /// Tick when the clock matches a cron expression of five fields, or six with seconds first. A fixed time that a change
     /// of the clocks skips or repeats ticks once
     #[arg(long, value_name = "EXPR", group = "schedule")]
@@ -161,9 +164,14 @@ pub(crate) struct RecurArgs {
     /// Delete the schedule's record and exit, so that `flota doctor` no longer reports it as stopped
     #[arg(long, group = "schedule")]
     pub(crate) forget: bool,
+    /// List the schedules of TOPIC, or of all topics, and exit. A schedule is running, overdue if its next tick is 30s late,
+    /// or stopped if no process has run it for 30s
+    #[arg(long, group = "schedule")]
+    #[arg(conflicts_with_all = ["body", "schedule_name", "zone", "catch_up", "no_overlap", "key", "headers", "expires"])]
+    pub(crate) list: bool,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Print logs and errors as JSON
+    /// Print the result, logs and errors as JSON
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]

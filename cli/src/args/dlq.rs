@@ -45,6 +45,7 @@ pub(crate) enum DlqCommand {
     /// and can be repeated. An interruption can duplicate only an entry with more than 3,950 fields.
     #[command(after_help = examples(&[
         ("Replay one dead letter, by an id from `flota dlq list`", r#"flota dlq replay orders "$id""#),
+        ("Replay those of one task", "flota dlq replay shop --task charge"),
         ("Replay all of them, 100 per second", "flota dlq replay orders --all --rate 100"),
     ]))]
     Replay(DlqReplayArgs),
@@ -78,6 +79,9 @@ pub(crate) struct DlqFilterArgs {
     /// Select dead letters of this consumer group
     #[arg(help_heading = FILTERS, short, long, value_parser = name)]
     pub(crate) group: Option<String>,
+    /// Select dead letters of this task, which the header flota-task names
+    #[arg(help_heading = FILTERS, long, value_name = "NAME", value_parser = name)]
+    pub(crate) task: Option<String>,
     /// Select dead letters whose failure reason contains TEXT
     #[arg(help_heading = FILTERS, long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,

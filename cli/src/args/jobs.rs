@@ -13,12 +13,13 @@ use super::values::{count, name, topic};
 /// A job is a message that a group has not finished. Running jobs include those that a consumer has prefetched, and
 /// blocking retries, which wait in their consumer. WHEN is the time since the consumer last fetched or renewed
 /// a running job, or the time until a retry. Unless the job is running, ATTEMPT is the next attempt, and WORKER is the
-/// consumer on which the last one failed.
+/// consumer on which the last one failed. The column TASK appears if a listed job has the header flota-task.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 #[command(after_help = examples(&[
     ("List the jobs of all groups", "flota jobs orders"),
     ("See why jobs are retried", "flota jobs orders --group billing --state retrying"),
+    ("List the jobs of one task", "flota jobs shop --task charge"),
     ("Run a retry or a scheduled message now", r#"flota jobs run orders "$id""#),
 ]))]
 pub(crate) struct JobsArgs {
@@ -86,6 +87,10 @@ pub(crate) struct JobsListArgs {
     /// Only the jobs in this state [default: all states]
     #[arg(long, ignore_case = true)]
     pub(crate) state: Option<State>,
+    /// Only the jobs of this task. In each state, a broker searches its first 20,000 jobs, plus 100 for each job of --limit
+    /// [default: all jobs]
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    pub(crate) task: Option<String>,
     /// List at most N jobs
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = count::<u32>(1..))]
     pub(crate) limit: u32,

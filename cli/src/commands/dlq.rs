@@ -1,5 +1,6 @@
 //! `flota dlq`: lists, shows, replays and deletes dead letters.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -66,6 +67,7 @@ impl DlqCommand {
 impl DlqFilterArgs {
     fn narrow(&self, letters: Letters) -> Letters {
         let letters = self.group.iter().fold(letters, |letters, group| letters.group(group));
+        let letters = self.task.iter().fold(letters, |letters, task| letters.task(task));
         let letters = self.reason.iter().fold(letters, |letters, part| letters.reason(part));
         let letters = self.partition.iter().fold(letters, |letters, partition| letters.partition(*partition));
         let letters = self.since.iter().fold(letters, |letters, moment| letters.since(*moment));
@@ -80,7 +82,7 @@ impl DlqIdArgs {
             return Ok(());
         }
         Err(Failure::usage(format!("no dead letters selected in topic {}", self.of.topic)).hint(
-            "pass message ids, select all with --all, or filter with --group, --reason, --partition, --since or --before",
+            "pass message ids, select all with --all, or filter with --group, --task, --reason, --partition, --since or --before",
         ))
     }
 
@@ -112,7 +114,7 @@ async fn for_each_selected(
 async fn list(marked: &mut PartialAdmin, args: &DlqListArgs) -> Result<(), Failure> {
     let (topic, letters) = (&args.of.topic, args.filter.narrow(Letters::all()));
     let everything = letters == Letters::all();
-    let mut table = Table::new(&["ID", "GROUP", "BROKER", "PARTITION", "ATTEMPTS", "FAILED", "REASON"]);
+    let mut table = Table::new(&["ID", "GROUP", "BROKER", "PARTITION", "ATTEMPTS", "FAILED", "TASK", "REASON"]);
     let mut count = 0u64;
     let row = |marked: &mut PartialAdmin, letter: &DeadLetter| {
         count += 1;
@@ -126,6 +128,7 @@ async fn list(marked: &mut PartialAdmin, args: &DlqListArgs) -> Result<(), Failu
             Cell::number(letter.partition),
             Cell::number(letter.attempts),
             Cell::number(format!("{} ago", age(letter.dead_ms))),
+            Cell::task(letter.task().as_deref()),
             Cell::text(output::first_line(&letter.reason)),
         ]);
         Ok(())
@@ -135,7 +138,7 @@ async fn list(marked: &mut PartialAdmin, args: &DlqListArgs) -> Result<(), Failu
         _ if args.of.json => Ok(()),
         0 if everything => output::line(&format!("topic {topic} has no dead letters")),
         0 => output::line(&format!("no dead letters in topic {topic} match the filters")),
-        _ => output::styled(&table.render(Style::for_stream(io::stdout().is_terminal()))),
+        _ => output::styled(&table.without_empty("TASK").render(Style::for_stream(io::stdout().is_terminal()))),
     }
 }
 
@@ -283,6 +286,7 @@ fn age(ms: u64) -> String {
 #[derive(Serialize)]
 struct DeadLetterLine<'a> {
     id: &'a str,
+    task: Option<Cow<'a, str>>,
     entry: String,
     broker: String,
     partition: u32,
@@ -303,6 +307,7 @@ impl<'a> DeadLetterLine<'a> {
         let &DeadLetter { partition, deliveries, attempts, first_ms, dead_ms, .. } = letter;
         Self {
             id: &letter.id,
+            task: letter.task(),
             entry: letter.entry.to_string(),
             broker: letter.broker.to_string(),
             partition,

@@ -37,11 +37,12 @@ pub(crate) async fn run(args: &JobsArgs) -> Outcome {
 
 async fn list(fleet: &Fleet, admin: &mut PartialAdmin, args: &JobsListArgs) -> Result<(), Failure> {
     let (topic, group, json) = (args.common.topic(), args.common.group.as_deref(), args.common.json);
+    let (task, limit) = (args.task.as_deref(), args.limit as usize);
     let (mut jobs, mut unlisted) = (Vec::new(), Vec::new());
     // Waiting jobs come last, because a backlog would use up the limit.
     let states = [State::Running, State::Retrying, State::Waiting];
     for state in states.into_iter().filter(|state| args.state.is_none_or(|only| only == *state)) {
-        let list = admin.admin.jobs(topic, group, state.into(), args.limit as usize - jobs.len()).await;
+        let list = admin.admin.jobs_of_task(topic, group, task, state.into(), limit - jobs.len()).await;
         let list = list.map_err(|why| failed("read", topic, &why))?;
         jobs.extend(list.jobs.into_iter().map(|job| (state, job)));
         unlisted.extend(list.has_more.then(|| name(state)));
@@ -49,16 +50,25 @@ async fn list(fleet: &Fleet, admin: &mut PartialAdmin, args: &JobsListArgs) -> R
     if json {
         jobs.iter().try_for_each(|(state, job)| admin.json(&Line::new(*state, job)))?;
     } else if !jobs.is_empty() {
-        let mut table = Table::new(&["ID", "STATE", "GROUP", "ATTEMPT", "AGE", "WHEN", "WORKER", "LAST ERROR", "BODY"]);
+        // Scripts may read the columns before AGE by position.
+        let mut table =
+            Table::new(&["ID", "STATE", "GROUP", "ATTEMPT", "TASK", "AGE", "WHEN", "WORKER", "LAST ERROR", "BODY"]);
         jobs.iter().for_each(|(state, job)| table.row(row(*state, job)));
-        output::styled(&table.render(Style::for_stream(io::stdout().is_terminal())))?;
+        output::styled(&table.without_empty("TASK").render(Style::for_stream(io::stdout().is_terminal())))?;
     }
     if !unlisted.is_empty() {
         let (listed, states) = (output::count(jobs.len() as u64, "job"), unlisted.join(" and "));
-        tracing::warn!(code = "list_truncated", "listed {listed}; increase --limit to see more {states} jobs");
+        let advice = match task {
+            Some(task) if jobs.len() < limit => format!(
+                "the search for task {task} stopped before the end of the {states} jobs; increase --limit to search further"
+            ),
+            _ => format!("increase --limit to see more {states} jobs"),
+        };
+        tracing::warn!(code = "list_truncated", "listed {listed}; {advice}");
     } else if jobs.is_empty() && unknown::find(fleet, topic, group).await.inspect(Unknown::warn).is_none() && !json {
         let of = group.map(|group| format!("group {group} of ")).unwrap_or_default();
-        output::line(&format!("{of}topic {topic} has no {} jobs", args.state.map_or("unfinished", name)))?;
+        let task = task.map(|task| format!(" of task {task}")).unwrap_or_default();
+        output::line(&format!("{of}topic {topic} has no {} jobs{task}", args.state.map_or("unfinished", name)))?;
     }
     admin.end_read(json)
 }
@@ -71,15 +81,13 @@ fn row(state: State, job: &ListedJob) -> Vec<Cell> {
         (_, Some(due_ms)) => format!("{} overdue", span(due_ms, now_ms)),
         _ => "-".into(),
     };
-    let text = |text: Option<&str>| {
-        let text = text.unwrap_or("-");
-        Cell::text(text.char_indices().nth(TEXT).map_or_else(|| text.into(), |(end, _)| format!("{}...", &text[..end])))
-    };
+    let text = |text: Option<&str>| Cell::optional(text.map(|text| output::shorten(text, TEXT)));
     vec![
         text(Some(&job.id)),
         Cell::text(name(state)),
         text(job.group.as_deref()),
         Cell::number(job.attempt),
+        Cell::task(job.task()),
         Cell::number(span(job.stored_ms, now_ms)),
         Cell::text(when),
         text(job.worker.as_deref()),
@@ -150,6 +158,7 @@ fn failed(action: &str, topic: &str, why: &Error) -> Failure {
 #[derive(Serialize)]
 struct Line<'a> {
     id: &'a str,
+    task: Option<&'a str>,
     state: State,
     group: Option<&'a str>,
     broker: String,
@@ -170,6 +179,7 @@ impl<'a> Line<'a> {
     fn new(state: State, job: &'a ListedJob) -> Self {
         Self {
             id: &job.id,
+            task: job.task(),
             state,
             group: job.group.as_deref(),
             broker: job.broker.to_string(),

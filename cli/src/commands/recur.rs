@@ -9,6 +9,7 @@ use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::schedules;
 use crate::args::RecurArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
@@ -19,25 +20,27 @@ use crate::{logs, output};
 const LAST_TICK: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(args: &RecurArgs) -> Outcome {
+    // The parser requires both, unless --list is given.
+    let (Some(topic), Some(name)) = (&args.topic, &args.name) else {
+        return interruptible(schedules::list(args)).await;
+    };
     let schedule = match (&args.cron, args.every) {
         (Some(expression), _) => Schedule::cron(expression.trim(), args.zone.trim()),
         (None, Some(period)) => Schedule::every(period),
-        (None, None) => return interruptible(forget(args)).await,
+        (None, None) => return interruptible(forget(args, topic, name)).await,
     };
     let schedule = schedule.map_err(|why| Failure::usage(why.to_string()))?;
     let mut signals = Signals::new()?;
     let fleet = Fleet::connect(&args.fleet).await?;
     tokio::spawn(show_next_ticks(fleet.client.diagnostics(), args.json));
-    let job =
-        fleet.client.topic(&args.topic).recur(&args.name, schedule).map_err(|why| Failure::usage(why.to_string()))?;
+    let job = fleet.client.topic(topic).recur(name, schedule).map_err(|why| Failure::usage(why.to_string()))?;
     let job = if args.no_overlap { job.no_overlap() } else { job }.catch_up(args.catch_up);
     let (stop, stopped) = oneshot::channel::<()>();
     let message = |tick| {
         tracing::info!("sending the tick {}", humantime::format_rfc3339_seconds(tick));
         message(args)
     };
-    let failed =
-        |why| Failure::new("recur", format!("cannot run the schedule {} of topic {}: {why}", args.name, args.topic));
+    let failed = |why| Failure::new("recur", format!("cannot run the schedule {name} of topic {topic}: {why}"));
     let running = job.run_until(stopped, message);
     tokio::pin!(running);
     let end = tokio::select! {
@@ -73,8 +76,7 @@ async fn show_next_ticks(mut diagnostics: Diagnostics, json: bool) {
     }
 }
 
-async fn forget(args: &RecurArgs) -> Outcome {
-    let (topic, name) = (&args.topic, &args.name);
+async fn forget(args: &RecurArgs, topic: &str, name: &str) -> Outcome {
     let fleet = Fleet::connect(&args.fleet).await?;
     fleet.wait_for_all().await?;
     let forgotten = fleet.client.admin().forget_schedule(topic, name).await;

@@ -1,5 +1,6 @@
 //! `flota scheduled`: lists and cancels scheduled messages.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -48,7 +49,7 @@ async fn list(admin: &mut PartialAdmin, args: &ScheduledListArgs) -> Result<(), 
     let (topic, json) = (&args.common.topic, args.common.json);
     let unreadable = |why| failed("read", topic, &why);
     let mut selection = admin.admin.earliest_scheduled(topic, args.limit as usize).await.map_err(unreadable)?;
-    let mut table = Table::new(&["ID", "DUE", "WHEN", "BROKER", "PARTITION", "KEY", "BODY"]);
+    let mut table = Table::new(&["ID", "DUE", "WHEN", "BROKER", "PARTITION", "KEY", "TASK", "BODY"]);
     let (mut listed, mut overdue) = (0, 0);
     while let Some(page) = selection.next_page().await.map_err(unreadable)? {
         for message in &page {
@@ -61,7 +62,7 @@ async fn list(admin: &mut PartialAdmin, args: &ScheduledListArgs) -> Result<(), 
     if !json && listed == 0 {
         output::line(&format!("topic {topic} has no scheduled messages"))?;
     } else if !json {
-        output::styled(&table.render(Style::for_stream(io::stdout().is_terminal())))?;
+        output::styled(&table.without_empty("TASK").render(Style::for_stream(io::stdout().is_terminal())))?;
         if overdue > 0 {
             let overdue = output::count(overdue, "listed message");
             output::line(&format!("{overdue} overdue: due messages wait until a consumer of topic {topic} runs"))?;
@@ -90,6 +91,7 @@ fn row(message: &ScheduledMessage) -> Vec<Cell> {
         Cell::text(&message.broker),
         Cell::number(message.partition),
         Cell::text(message.key.as_deref().map_or_else(|| "-".to_string(), |key| preview(key, key.len() as u64))),
+        Cell::task(message.task().as_deref()),
         Cell::text(preview(&message.body, message.body.len() as u64)),
     ]
 }
@@ -177,6 +179,7 @@ fn failed(action: &str, topic: &str, why: &Error) -> Failure {
 #[derive(Serialize)]
 struct Line<'a> {
     id: String,
+    task: Option<Cow<'a, str>>,
     broker: String,
     partition: u32,
     due_ms: u64,
@@ -191,6 +194,7 @@ impl<'a> Line<'a> {
     fn new(message: &'a ScheduledMessage) -> Self {
         Self {
             id: message.id.to_string(),
+            task: message.task(),
             broker: message.broker.to_string(),
             partition: message.partition,
             due_ms: message.due_ms,

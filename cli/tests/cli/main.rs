@@ -57,12 +57,14 @@ mod replicas;
 mod roster;
 mod saved;
 mod scheduled;
+mod schedules;
 #[cfg(feature = "monitoring")]
 mod scraped;
 mod signing;
 mod spread;
 mod streams;
 mod tail;
+mod tasks;
 mod terminal;
 mod tls;
 mod unknown;

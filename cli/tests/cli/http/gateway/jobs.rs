@@ -29,7 +29,7 @@ fn a_job_is_awaited_shown_and_cancelled_in_a_namespace() {
     let gateway = Gateway::start(&redis.address(), &["--namespace=eu"]);
     let [quick, slow] = ["quick", "slow"].map(|body| gateway.job(&[], body));
     let waiting = begin(&gateway.address, &format!("GET {quick}?wait=1m"), &[], b"");
-    assert_eq!(gateway.show(&quick, "").json()["state"], "unknown");
+    assert_eq!(gateway.show(&quick, "").json()["state"], "waiting");
     let _worker = consume(&redis, &app.url(), &["--track=1h", "--handler-timeout=1h", "--namespace=eu"]);
     let done = response(&waiting).json();
     let show = ["job", "show", "t", done["id"].as_str().unwrap(), "--json", "--namespace=eu"];

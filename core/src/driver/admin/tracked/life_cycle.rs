@@ -23,6 +23,8 @@ pub(super) struct Evidence {
     pub(super) stored: Vec<Record>,
     pub(super) messages: Vec<Unsettled>,
     pub(super) dedupe: Dedupe,
+    /// The job is a task whose success counts for every send of its name.
+    pub(super) has_lasting_success: bool,
     /// Whether some run may be cancelled.
     pub(super) has_mark: bool,
     /// Those of [`runs`](Self::runs) that a mark covers.
@@ -104,7 +106,18 @@ impl Evidence {
 
     /// Whether a broker has gone since the latest record, so that it can have taken a later send of the name.
     pub(super) fn has_lost_broker(&self) -> bool {
-        self.is_reusable && self.record().is_some_and(|(record, _)| record.brokers > self.brokers)
+        let has_lost = self.record().is_some_and(|(record, _)| record.brokers > self.brokers);
+        self.is_reusable && has_lost && !self.has_lasting_success
+    }
+
+    /// Lets the success of a task outrank the later sends of its name that are scheduled or were deleted, while it is kept.
+    pub(super) fn keep_success(&mut self) {
+        let endings: Vec<Record> = self.records.extract_if(.., |record| record.ending_age_ms.is_some()).collect();
+        let is_done = self.record().is_some_and(|(record, _)| record.state == Done);
+        self.has_lasting_success = is_done && matches!(self.dedupe, Dedupe::Handled { .. });
+        if !self.has_lasting_success {
+            self.records.extend(endings);
+        }
     }
 
     /// Whether an ending may have outlived the record of a later run.
@@ -189,7 +202,7 @@ impl Evidence {
             _ if message.is_replay => false,
             Dedupe::None => false,
             Dedupe::Locked => !state.is_final() && !self.cancelled.contains(&run) && message.place != Place::Scheduled,
-            Dedupe::Handled { for_ms } => state == Done && message.due_in_ms < for_ms,
+            Dedupe::Handled { for_ms } => state == Done && (self.has_lasting_success || message.due_in_ms < for_ms),
         }
     }
 

@@ -9,6 +9,7 @@ use super::tracking::Tracking;
 use super::watch::stored;
 use crate::driver::admin::{Broker, Scope, parse, word};
 use crate::driver::client::Error;
+use crate::driver::client::tasks::table as tasks;
 use crate::driver::controls::{cancelled_positions, find_cancelled};
 use crate::key;
 use crate::name::MessageId;
@@ -56,6 +57,9 @@ impl Scope {
             if !evidence.is_draining {
                 break;
             }
+        }
+        if job.group == tasks::GROUP {
+            evidence.keep_success();
         }
         if evidence.has_only_endings() {
             let all = self.each(Broker::registrations).await?.into_iter().flatten();

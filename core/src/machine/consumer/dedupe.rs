@@ -48,6 +48,7 @@ use crate::session::WarningLimit;
 use crate::time::Mono;
 use crate::topic::expires::has_expired;
 use crate::topic::run::is_reusable;
+use crate::topic::stored::stored_ms;
 
 /// The most message ids in one script.
 const BATCH_IDS: usize = 500;
@@ -374,7 +375,17 @@ impl Consumer {
         if done || expired || cx.mutant(Mutant::CopyInHandAcked) {
             return self.settle(id, &held, Verdict::Done, false, cx);
         }
+        let wait_ms = wait_ms.min(self.longest_wait_ms(&delivery, &held, cx).unwrap_or(u64::MAX));
         self.postpone(id, held, Duration::from_millis(wait_ms), cx);
+    }
+
+    /// The sender of a task awaits its result, which a postponed duplicate delays if the first copy fails.
+    fn longest_wait_ms(&self, delivery: &Delivery, held: &Held, cx: &Cx<'_>) -> Option<u64> {
+        let now_ms = self.readers.get(held.reader).filter(|_| self.has_named_tasks)?.session.server_ms(cx.now.mono);
+        let now_ms = u64::try_from(now_ms).ok()?;
+        let age_ms =
+            now_ms.saturating_sub(stored_ms(&delivery.batch, delivery.index as usize, delivery.writer(), now_ms));
+        Some((age_ms / 2).max(1_000))
     }
 
     pub(super) fn expired_meanwhile(&self, delivery: &Delivery, deliveries: &Deliveries, cx: &Cx<'_>) -> bool {

@@ -132,6 +132,11 @@ impl Gate {
         names.iter().fold(index, |hash, name| hash.rotate_left(16) ^ fnv1a(name))
     }
 
+    /// False for a task that the worker does not declare, which therefore takes nothing from a limit.
+    pub(super) fn will_run(&self, delivery: &Delivery) -> bool {
+        self.source.named_tasks().is_none_or(|table| table.rules_of(delivery).is_some())
+    }
+
     pub(super) fn on_delivery(&mut self, delivery: Delivery, needs: Needs, engine: &Engine, now: Mono) {
         if self.source.has_no_attempt_for(&delivery) {
             return self.exhausted.push(delivery);

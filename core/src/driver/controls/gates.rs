@@ -137,7 +137,9 @@ impl Gates {
     pub(in crate::driver) fn on_delivery(&mut self, engine: &Engine, now: Mono, delivery: Delivery) {
         if let Some(gate) = self.gates.get_mut(&delivery.sub) {
             let queue = if self.admission.has_limits() { gate.queue_of(&delivery, &self.shared.brokers) } else { 0 };
-            let needs = self.admission.needs(delivery.sub, queue, |per| per.value(&delivery));
+            let needs =
+                gate.will_run(&delivery).then(|| self.admission.needs(delivery.sub, queue, |per| per.value(&delivery)));
+            let needs = needs.unwrap_or_default();
             gate.on_delivery(delivery, needs, engine, now);
             self.has_changed = true;
         }

@@ -48,7 +48,7 @@ const CHECKS: [(&str, &[&str]); 16] = [
             "scheduled_overdue",
         ],
     ),
-    ("job controls", &["limit_mismatch", "tracking_mismatch", "schedule_stopped"]),
+    ("job controls", &["limit_mismatch", "tracking_mismatch", "schedule_stopped", "tasks_postponed"]),
     ("services", &["service_unanswered"]),
     ("dead letters", &["dead_letters"]),
 ];

@@ -16,6 +16,7 @@ mod probes;
 mod progress;
 mod replication;
 mod settings;
+mod tasks;
 #[cfg(all(test, not(loom)))]
 mod tests;
 pub(super) mod text;
@@ -161,6 +162,7 @@ impl Doctor {
         let mut brokers = self.admin.ready_in(&self.admin.client.fleet());
         brokers.retain(|of| snapshot.brokers.iter().any(|state| state.id == of.info.id && state.state.was_read()));
         findings.extend(order::check(&self.admin, &brokers, snapshot).await);
+        findings.extend(tasks::check(&self.admin, &brokers, snapshot, commands).await);
         findings.extend(controls::check(&self.admin, brokers, snapshot, commands).await);
         (findings, self.unlisted) = finding::rank(findings);
         findings

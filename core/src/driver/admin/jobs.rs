@@ -129,7 +129,7 @@ impl Admin {
 impl Broker {
     /// Merges the sources into their first `limit` jobs and one more, which proves that the list continues. Also returns
     /// whether the budget ran out.
-    async fn first_jobs(
+    pub(super) async fn first_jobs(
         self,
         topic: &str,
         group: Option<&str>,

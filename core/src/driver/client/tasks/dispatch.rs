@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::de::IgnoredAny;
 
-use super::table::{Rules, Table, hash_of, name_of, postponement};
+use super::table::{Rules, Table, UNREADABLE, hash_of, name_of, postponement};
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::group::Plan;
 use crate::driver::client::job::{Job, Origin};
@@ -152,7 +152,7 @@ impl Job {
         let (delivery, now_ms) = (self.delivery(), now.0 / 1_000);
         let age_ms =
             now_ms.saturating_sub(stored_ms(&delivery.batch, delivery.index as usize, delivery.writer(), now_ms));
-        let reason = format!("cannot read the task {task:?}: {why}");
+        let reason = format!("{UNREADABLE} {task:?}: {why}");
         let Some(after) = postponement(Duration::from_millis(age_ms)) else {
             return reject(format!("{reason}; it is more than a day old"));
         };

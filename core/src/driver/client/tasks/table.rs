@@ -15,6 +15,8 @@ use crate::topic::TASK_HEADER;
 
 /// The consumer group of every set.
 pub(in crate::driver) const GROUP: &str = "tasks";
+/// How the reason of a postponed task begins.
+pub(in crate::driver) const UNREADABLE: &str = "cannot read the task";
 /// The default of `max_deliveries`.
 pub(super) const ATTEMPTS: u32 = 20;
 

@@ -3,8 +3,8 @@
 use std::future::{pending, ready};
 
 use flota_core::driver::app::{
-    Client, ErrorKind, HandlerResult, HealthStatus, Job, Message, Reject, Schedule, Task, Tasks, TrackedState, Verdict,
-    Worker,
+    Cancellation, Client, ErrorKind, HandlerResult, HealthStatus, Job, Limit, Message, Reject, Schedule, Task, Tasks,
+    TrackedState, Verdict, Worker,
 };
 use flota_sim::apps::{Apps, Env, check, test};
 use serde::{Deserialize, Serialize};
@@ -164,6 +164,72 @@ fn a_unique_name_belongs_to_its_task_and_is_freed_by_a_failure() {
             assert_eq!(tasks.send(task, &Order { id }).unique("order-7").await?.result(HOUR).await.ok(), result);
         }
         assert_eq!(runs.lines(), ["0", "1", "3"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_success_outranks_a_delayed_or_cancelled_send_of_its_name_and_a_lost_broker() {
+    let test = async |client: Client, env: Env| {
+        let tasks = set(&client);
+        let send = |id: u32, name: u32| tasks.send(ECHO, &Order { id }).unique(&name.to_string());
+        tokio::spawn(tasks.run());
+        for id in 0..8 {
+            let first = send(id, id).await?;
+            assert_eq!(first.result(HOUR).await?, id);
+            let late = send(100, id).delay(2 * HOUR).await?;
+            assert_eq!(first.result(SECOND).await?, id);
+            assert_eq!(late.cancel().await?, Cancellation::Removed);
+            assert_eq!(send(100, id).await?.result(SECOND).await?, id);
+        }
+        env.drain(0);
+        sleep(60 * SECOND).await;
+        env.crash_broker(0, HOUR);
+        sleep(10 * SECOND).await;
+        for id in 0..8 {
+            let again = send(100, id).await?;
+            sleep(SECOND).await;
+            assert_eq!(again.result(10 * SECOND).await?, id);
+        }
+        Ok(())
+    };
+    Apps::new(0).brokers(2).test(test).run().unwrap();
+}
+
+#[test]
+fn a_duplicate_starts_soon_after_the_first_send_has_failed() {
+    test(async |client, _| {
+        let tasks = client.tasks("shop").handler(ECHO, async |order: Order, _| {
+            sleep(2 * SECOND).await;
+            if order.id == 0 { Err(Reject::new("no such order")) } else { Ok(order.id) }
+        });
+        tokio::spawn(tasks.run());
+        tasks.send(ECHO, &Order { id: 0 }).unique("order-7").await?;
+        sleep(SECOND / 2).await;
+        assert_eq!(tasks.send(ECHO, &Order { id: 1 }).unique("order-7").await?.result(8 * SECOND).await?, 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn unknown_tasks_leave_a_rate_to_the_others_and_the_doctor_reports_them() {
+    test(async |client, _| {
+        let tasks = set(&client).try_with_group(|group| group.limit(Limit::new("bank").rate(2.0)))?;
+        tokio::spawn(tasks.run());
+        for id in 0..30 {
+            tasks.send(OTHER, &Order { id }).await?;
+        }
+        for id in 0..10 {
+            sleep(2 * SECOND).await;
+            assert_eq!(tasks.send(ECHO, &Order { id }).await?.result(2 * SECOND).await?, id);
+        }
+        let (admin, mut doctor) = (client.admin(), client.admin().doctor());
+        for is_reported in [false, true] {
+            let findings = doctor.examine(&admin.snapshot().await?).await;
+            let found = findings.iter().find(|finding| finding.code() == "tasks_postponed");
+            assert_eq!(found.map(|it| it.message().contains("other")), is_reported.then_some(true), "{findings:?}");
+            sleep(HOUR / 10).await;
+        }
         Ok(())
     });
 }

@@ -32,6 +32,8 @@ mod settings;
 pub mod sockets;
 mod source;
 mod task;
+#[cfg(feature = "serde")]
+mod tasks;
 mod telemetry;
 pub(crate) mod testing;
 #[cfg_attr(not(feature = "tls-no-provider"), path = "driver/tls/absent.rs")]
@@ -55,10 +57,6 @@ pub use client::readiness::NoBrokerReady;
 pub use client::run::{Batch, Batches, Cooperative, Each, InvalidRate, Run, Spawned, Stopper, Stopping};
 pub use client::sends::Sends;
 pub use client::service::{Answering, IntoAnswer, Request, Service};
-#[doc(hidden)]
-pub use client::tasks::table::TaskOptions;
-#[cfg(feature = "serde")]
-pub use client::tasks::{Sent, Task, TaskError, TaskSend, Tasks, TasksRun};
 pub use client::topic::Topic;
 pub use client::verdict::{HandlerResult, IntoVerdict, Reject};
 pub use client::{BrokerInfo, Client, CloseReport, Error, FleetEvents, InUse, Inspection, SocketInfo, Stopped};
@@ -68,8 +66,12 @@ pub use error::ErrorKind;
 pub use message::FleetEvent;
 pub use recurring::{Recurring, RecurringRun, Schedule};
 pub use reports::{Health, HealthStatus, SendReport};
+#[doc(hidden)]
+pub use settings::tasks::TaskOptions;
 pub use settings::{InvalidSetting, Limit, Pool};
 pub use task::turn::{Driver, Setup};
+#[cfg(feature = "serde")]
+pub use tasks::{Sent, Task, TaskError, TaskSend, Tasks, TasksRun};
 #[cfg(feature = "conformance")]
 pub use testing::conformance;
 pub use worker::{Worker, WorkerTask};

@@ -4,6 +4,8 @@ pub(super) mod activity;
 mod announcer;
 pub(super) mod broadcast;
 pub(super) mod diagnostics;
+#[cfg(feature = "serde")]
+pub(super) mod dispatch;
 pub(super) mod group;
 pub(super) mod job;
 #[cfg(feature = "serde")]
@@ -15,7 +17,6 @@ pub(super) mod resends;
 pub(super) mod run;
 pub(super) mod sends;
 pub(super) mod service;
-pub(super) mod tasks;
 pub(super) mod topic;
 pub(super) mod verdict;
 

@@ -27,7 +27,7 @@ pub(in crate::driver) use presence::Registration;
 pub(in crate::driver) use script::{numbers, word};
 pub(in crate::driver) use tracking::{cancelled_positions, find_cancelled};
 
-use super::client::tasks::table::Table;
+use super::settings::tasks::Table;
 use super::settings::{Settings, Signals};
 use crate::diagnostic::Diagnostic;
 use crate::id::SubId;

@@ -2,6 +2,7 @@
 
 mod limit;
 mod signals;
+pub(super) mod tasks;
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -14,7 +15,7 @@ use core::time::Duration;
 pub use self::limit::Limit;
 pub(super) use self::limit::{Bound, Measure, Per, Rate};
 pub(super) use self::signals::Signals;
-use super::client::tasks::table::Table;
+use self::tasks::Table;
 use crate::machine::consumer::Tenancy;
 use crate::sync::{Arc, Mutex};
 

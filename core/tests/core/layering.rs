@@ -30,6 +30,7 @@ const LAYERS: &[&[&str]] = &[
 const DRIVER_LAYERS: &[&[&str]] = &[
     &["app", "testing"],
     &["worker"],
+    &["tasks"],
     &["recurring"],
     &["admin"],
     &["connect", "connection"],

@@ -15,10 +15,10 @@ use bytes::Bytes;
 use tracing::Span;
 
 use super::Stopped;
-use super::tasks::table::{Rules, Table, hash_of};
 use super::verdict::{Reject, retry};
 use crate::driver::message::{Completion, Decision, Mailbox, Promise, ToDriver, UNSTARTED};
 use crate::driver::settings::Controlled;
+use crate::driver::settings::tasks::{Rules, Table, hash_of};
 use crate::driver::telemetry::Handling;
 use crate::id::{BrokerId, DeliveryId};
 use crate::name::MessageId;

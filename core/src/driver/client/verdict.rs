@@ -122,7 +122,7 @@ pub(crate) fn failed<E: Display + 'static>(error: &E) -> Verdict {
 
 /// Returns the verdict for a task that returned `error`. A [`Reject`] counts also inside the application's own type.
 #[cfg(feature = "serde")]
-pub(super) fn failed_task<E: Into<Box<dyn Error + Send + Sync>> + Display + 'static>(error: E) -> Verdict {
+pub(in crate::driver) fn failed_task<E: Into<Box<dyn Error + Send + Sync>> + Display + 'static>(error: E) -> Verdict {
     /// Fails when a `Reject` prints itself.
     struct Finder;
     impl fmt::Write for Finder {

@@ -9,7 +9,7 @@ use super::text::{Commands, duration, name, quoted};
 use crate::diagnostic::Level;
 use crate::driver::admin::scope::join_all;
 use crate::driver::admin::{Admin, Broker, GroupSnapshot, JobState, ListedJob, Snapshot, TopicSnapshot};
-use crate::driver::client::tasks::table::{GROUP, UNREADABLE};
+use crate::driver::settings::tasks::{GROUP, UNREADABLE};
 
 /// A deploy usually brings a worker that reads the task within this time.
 const DEPLOY_MS: u64 = 300_000;

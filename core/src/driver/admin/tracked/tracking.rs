@@ -3,7 +3,7 @@
 use super::search::Subject;
 use crate::driver::admin::{Broker, Scope};
 use crate::driver::client::Error;
-use crate::driver::client::tasks::table as tasks;
+use crate::driver::settings::tasks;
 
 /// Of the answers of two brokers, the greater counts.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

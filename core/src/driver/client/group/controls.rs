@@ -6,7 +6,7 @@ use super::{Group, Handlers, Topic};
 use crate::driver::settings::{InvalidSetting, Limit, Per, Pool};
 use crate::sync::Arc;
 #[cfg(feature = "serde")]
-use crate::{driver::client::group::Plan, driver::client::tasks::table::Table, mutant::Mutant, op::Sub};
+use crate::{driver::client::group::Plan, driver::settings::tasks::Table, mutant::Mutant, op::Sub};
 
 /// The default concurrency of a set of tasks.
 #[cfg(feature = "serde")]
@@ -111,7 +111,7 @@ impl Group {
 
     /// The plan of a consumer of tasks. `table_for` adapts the subscription to the table that it returns.
     #[cfg(feature = "serde")]
-    pub(in crate::driver::client) fn task_plan(&self, table_for: impl FnOnce(&mut Sub) -> Table) -> Plan {
+    pub(in crate::driver) fn task_plan(&self, table_for: impl FnOnce(&mut Sub) -> Table) -> Plan {
         let mut group = self.clone();
         if let Ok(mut sub) = self.sub(0) {
             let table = table_for(&mut sub);

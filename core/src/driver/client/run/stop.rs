@@ -49,7 +49,7 @@ impl Stopper {
         self.0.lock().has_timed_out = true;
     }
 
-    pub(in crate::driver::client) fn poll_stopped(&self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(in crate::driver) fn poll_stopped(&self, cx: &mut Context<'_>) -> Poll<()> {
         let state = self.0.lock();
         if state.stopped { Poll::Ready(()) } else { park(state, |state| &mut state.run, cx.waker()) }
     }

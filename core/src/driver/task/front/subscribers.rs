@@ -6,10 +6,10 @@ use core::time::Duration;
 
 use super::closing::Closing;
 use super::{Front, isolation};
-use crate::driver::client::tasks::table::Table;
 use crate::driver::inbox::Ticket;
 use crate::driver::message::{Completion, Decision, Note, Queue, UNSTARTED};
 use crate::driver::settings::Controlled;
+use crate::driver::settings::tasks::Table;
 use crate::driver::source::Source;
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};

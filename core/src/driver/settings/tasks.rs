@@ -18,7 +18,7 @@ pub(in crate::driver) const GROUP: &str = "tasks";
 /// How the reason of a postponed task begins.
 pub(in crate::driver) const UNREADABLE: &str = "cannot read the task";
 /// The default of `max_deliveries`.
-pub(super) const ATTEMPTS: u32 = 20;
+pub(in crate::driver) const ATTEMPTS: u32 = 20;
 
 const SHORTEST_POSTPONEMENT: Duration = Duration::from_secs(1);
 const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(300);
@@ -38,22 +38,22 @@ pub struct TaskOptions {
 /// The options of one task, with its set's defaults filled in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::driver) struct Rules {
-    pub(super) max_deliveries: u32,
-    pub(super) retry_base: Duration,
-    pub(super) retry_cap: Duration,
+    pub(in crate::driver) max_deliveries: u32,
+    pub(in crate::driver) retry_base: Duration,
+    pub(in crate::driver) retry_cap: Duration,
     pub(in crate::driver) handler_timeout: Duration,
     /// The rules are those of the subscription, so the engine applies them.
     is_shared: bool,
 }
 
 impl Rules {
-    pub(super) fn of(sub: &Sub) -> Self {
+    pub(in crate::driver) fn of(sub: &Sub) -> Self {
         let Sub { max_deliveries, retry_base, retry_cap, handler_timeout, .. } = *sub;
         Self { max_deliveries: max_deliveries.max(1), retry_base, retry_cap, handler_timeout, is_shared: true }
     }
 
     /// An inherited bound of the backoff gives way to the task's own.
-    pub(super) fn with(self, own: TaskOptions) -> Self {
+    pub(in crate::driver) fn with(self, own: TaskOptions) -> Self {
         let retry_base = own.retry_base.unwrap_or(self.retry_base.min(own.retry_cap.unwrap_or(Duration::MAX)));
         Self {
             max_deliveries: own.max_deliveries.unwrap_or(self.max_deliveries).max(1),
@@ -103,7 +103,11 @@ pub(in crate::driver) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(set: Rules, tasks: Option<Vec<(&str, TaskOptions)>>, is_mutant: impl Fn(Mutant) -> bool) -> Self {
+    pub(in crate::driver) fn new(
+        set: Rules,
+        tasks: Option<Vec<(&str, TaskOptions)>>,
+        is_mutant: impl Fn(Mutant) -> bool,
+    ) -> Self {
         let task = |(name, own): (&str, TaskOptions)| {
             let max_deliveries = own.max_deliveries.filter(|_| !is_mutant(Mutant::TaskLimitIgnored));
             (name.into(), set.with(TaskOptions { max_deliveries, ..own }))
@@ -116,7 +120,7 @@ impl Table {
         self.named.is_some()
     }
 
-    pub(super) fn charges_postponing(&self) -> bool {
+    pub(in crate::driver) fn charges_postponing(&self) -> bool {
         self.charges_postponing
     }
 
@@ -134,7 +138,7 @@ impl Table {
     /// Raises the limits of `sub` to those of its tasks, so that the engine does not act before the dispatcher.
     ///
     /// An unknown task may have any limit. So the engine of a named set counts only the crashes in a row, as a last resort.
-    pub(super) fn cover(&self, sub: &mut Sub) {
+    pub(in crate::driver) fn cover(&self, sub: &mut Sub) {
         let Some(named) = &self.named else { return };
         sub.max_deliveries = named.values().map(|rules| rules.max_deliveries).fold(ATTEMPTS, u32::max);
         sub.handler_timeout = named.values().map(|rules| rules.handler_timeout).max().unwrap_or(sub.handler_timeout);
@@ -147,7 +151,7 @@ pub(in crate::driver) fn name_of(delivery: &Delivery) -> Option<&[u8]> {
 }
 
 /// How long to postpone an unreadable task of this age. `None` if it becomes a dead letter.
-pub(super) fn postponement(age: Duration) -> Option<Duration> {
+pub(in crate::driver) fn postponement(age: Duration) -> Option<Duration> {
     (age < DEPLOY).then(|| (age / 10).clamp(SHORTEST_POSTPONEMENT, LONGEST_POSTPONEMENT))
 }
 

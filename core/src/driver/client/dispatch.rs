@@ -1,4 +1,4 @@
-//! The dispatcher: calls the handler of each task under the [rules](super::table) of that task.
+//! The dispatcher: calls the handler of each task under the [rules](crate::driver::settings::tasks) of that task.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -8,15 +8,16 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use bytes::Bytes;
 use serde::de::IgnoredAny;
 
-use super::table::{Rules, Table, UNREADABLE, hash_of, name_of, postponement};
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::group::Plan;
 use crate::driver::client::job::{Job, Origin};
 use crate::driver::client::run::{Cooperative, Each, Run, Stopper, Stopping};
 use crate::driver::client::verdict::{overdue, panicked};
 use crate::driver::message::{Completion, Decision, ToDriver, UNSTARTED};
+use crate::driver::settings::tasks::{Rules, Table, UNREADABLE, hash_of, name_of, postponement};
 use crate::id::DeliveryId;
 use crate::machine::consumer::JobName;
 use crate::op::Verdict;
@@ -28,10 +29,10 @@ use crate::topic::stored::stored_ms;
 const QUOTED: usize = 120;
 const REMEDY: &str = "a newer worker can run it; if none is coming, declare the task or correct its sender";
 
-pub(super) type Handling = Pin<Box<dyn Future<Output = Verdict> + Send>>;
+pub(in crate::driver) type Handling = Pin<Box<dyn Future<Output = Verdict> + Send>>;
 
 /// Returns the consumer of a set. `handler` gets only the tasks of its table, whose bodies begin as JSON objects do.
-pub(super) fn consumer(
+pub(in crate::driver) fn consumer(
     plan: Plan,
     mut handler: impl FnMut(Job, Stopping) -> Handling + Send + 'static,
 ) -> (Stopper, impl Future<Output = Result<(), crate::driver::Error>> + Send + 'static) {
@@ -165,6 +166,19 @@ impl Job {
             false => Decision::Snooze { after, reason: reason.into() },
         }));
         UNSTARTED
+    }
+
+    /// Returns a function that stores the result after the job is gone, or reports why it cannot. The work is done by
+    /// then, so a failure would invite an operator to repeat it.
+    pub(in crate::driver) fn result_store(&self) -> impl FnOnce(Result<Bytes, String>) + Send + use<> {
+        let (origin, delivery) = (Arc::clone(self.origin()), self.delivery().delivery);
+        move |result| {
+            if let Err(why) = result.and_then(|json| origin.set_result(delivery, json).map_err(|reject| reject.0)) {
+                let source = format!("tasks of {}", origin.topic);
+                let summary = format!("a task of {} is done without its result", origin.topic);
+                origin.report(Diagnostic::per_message("result_not_stored", &source, &summary, &why));
+            }
+        }
     }
 }
 

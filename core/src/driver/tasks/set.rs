@@ -2,8 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::error::Error as StdError;
@@ -11,17 +10,15 @@ use core::fmt::{self, Display};
 use core::future::ready;
 use core::time::Duration;
 
-use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::dispatch::{self, Handling};
 use super::runner::TasksRun;
 use super::sent::{self, TaskSend};
-use super::table::{ATTEMPTS, GROUP, Rules, Table, TaskOptions};
 use super::task::{Shape, Task, encode};
-use crate::diagnostic::Diagnostic;
+use crate::driver::client::dispatch::{self, Handling};
 use crate::driver::client::verdict::{failed_task, retry};
+use crate::driver::settings::tasks::{ATTEMPTS, GROUP, Rules, Table, TaskOptions};
 use crate::driver::wakers::race;
 use crate::driver::{Cancellation, Client, Error, Group, Job, JobStatus, Recurring, Schedule, Stopping, Topic};
 use crate::name::MessageId;
@@ -322,20 +319,5 @@ impl Group {
         let (grace, schedulers) = (plan.grace, schedules.into_iter().map(scheduler).collect());
         let (stopper, consumer) = dispatch::consumer(plan, handler);
         TasksRun::new(stopper, Box::pin(consumer), schedulers, grace)
-    }
-}
-
-impl Job {
-    /// Returns a function that stores the result after the job is gone, or reports why it cannot. The work is done by
-    /// then, so a failure would invite an operator to repeat it.
-    fn result_store(&self) -> impl FnOnce(Result<Bytes, String>) + Send + use<> {
-        let (origin, delivery) = (self.origin().clone(), self.delivery().delivery);
-        move |result| {
-            if let Err(why) = result.and_then(|json| origin.set_result(delivery, json).map_err(|reject| reject.0)) {
-                let source = format!("tasks of {}", origin.topic);
-                let summary = format!("a task of {} is done without its result", origin.topic);
-                origin.report(Diagnostic::per_message("result_not_stored", &source, &summary, &why));
-            }
-        }
     }
 }

@@ -11,8 +11,8 @@ use core::time::Duration;
 use serde::de::{self, DeserializeOwned, IgnoredAny, Visitor};
 use serde::{Deserializer, Serialize};
 
-use super::table::TaskOptions;
 use crate::driver::Error;
+use crate::driver::settings::tasks::TaskOptions;
 use crate::name::is_name;
 
 /// A named function from the arguments `A` to the result `R`. Declare it in a crate that senders and workers share.

@@ -186,7 +186,6 @@ def test_a_task_by_name_takes_only_named_json_arguments(tasks: flota.Tasks) -> N
         (json.dumps({"order": str(ORDER), "return": 1}).encode(), "the argument 'return' is unknown"),
         (b"{}", "the argument 'order' is missing"),
         (b'{"order": 7}', "the argument 'order' is invalid: Expected `uuid`, got `int`"),
-        (b'{"order": "\xff"}', "the argument 'order' is invalid"),
         (b'{"user": {"id": "secret"}}', "the argument 'user' is invalid: Input should be a valid UUID"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
@@ -206,7 +205,9 @@ def test_an_unreadable_task_is_postponed(
 
 
 @pytest.mark.parametrize(
-    "body", [b"", b"[7]", b'{"value": ', b'{"value": NaN}', b'{"value": ' + b"[" * 200_000], ids=lambda it: it[:16]
+    "body",
+    [b"", b"[7]", b'{"value": ', b'{"value": NaN}', b'{"value": "\xff"}', b'{"value": ' + b"[" * 200_000],
+    ids=lambda it: it[:16],
 )
 def test_a_body_that_is_no_json_object_is_a_dead_letter_at_once(fleet: flota.Fleet, body: bytes) -> None:
     tasks = fleet.tasks("shop")

@@ -13,10 +13,7 @@ from flota.django import worker
 
 
 class Command(BaseCommand):
-    help = (
-        "Run tasks and schedules until SIGTERM or Ctrl-C, then let the running tasks finish. "
-        "A second signal abandons them."
-    )
+    help = "Run tasks until SIGTERM or Ctrl-C, then let the running ones finish. A second signal abandons them."
 
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument("args", metavar="QUEUE", nargs="*", help="the queues to consume (default: all)")

@@ -6,13 +6,13 @@ use std::future::pending;
 use std::time::Duration;
 
 use flota_test_support::is_own_process;
-use flota_tokio::{Batch, Config, Job, Message, Order, Reject, Request, Retry, Verdict, connect};
+use flota_tokio::{Batch, Config, Job, Message, Options, Order, Reject, Request, Retry, Verdict, connect};
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, LocalRecorderGuard, Metadata, SharedString, Unit};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 
 use crate::support::{
-    Announcer, Proxy, Redis, client_of, client_with, discovery, eventually, free_udp_port, has_redis, require_redis,
-    stream, within,
+    Announcer, Proxy, Redis, client_of, client_with, config_of, discovery, eventually, free_udp_port, has_redis,
+    require_redis, stream, within,
 };
 
 const GRACE: Duration = Duration::from_secs(10);
@@ -24,7 +24,9 @@ const BILLING: &str = r#"{topic="orders",group="billing"}"#;
 async fn counters_of_several_clients_equal_the_outcomes() {
     let Some(recorded) = Recorded::start() else { return };
     let servers = Redis::several(2, &[]);
-    let clients = [client_of(&servers).await, client_of(&servers).await];
+    // Otherwise a client without a success may release a last attempt, which the other then claims.
+    let client = || client_with(Options::new(config_of(&servers)).slow_when_failing(false));
+    let clients = [client().await, client().await];
     for client in &clients {
         let orders = client.topic("orders");
         assert!(orders.send_all(vec!["ok"; 50]).await.iter().all(Result::is_ok));

@@ -6,7 +6,7 @@ use flota_core::stats::Stats;
 pub(crate) use flota_test_support::wait::{Deadline, eventually, eventually_async, within};
 pub(crate) use flota_test_support::*;
 use flota_tokio::config::{Config, Discovery};
-use flota_tokio::{Client, connect};
+use flota_tokio::{Client, Options, connect_with};
 
 /// How often a server has run a command, and for how long.
 #[derive(Debug)]
@@ -63,14 +63,18 @@ pub(crate) fn discovery(port: u16) -> Config {
 
 /// A client of these servers, once all of them are ready.
 pub(crate) async fn client_of(servers: &[Redis]) -> Client {
-    let addresses = servers.iter().map(|server| server.address.to_string());
-    client_with(Config::brokers(addresses).unwrap()).await
+    client_with(config_of(servers)).await
+}
+
+pub(crate) fn config_of(servers: &[Redis]) -> Config {
+    Config::brokers(servers.iter().map(|server| server.address.to_string())).unwrap()
 }
 
 /// A client whose configured brokers are all ready.
-pub(crate) async fn client_with(config: Config) -> Client {
-    let brokers = config.brokers.len();
-    let client = connect(config).await.unwrap();
+pub(crate) async fn client_with(options: impl Into<Options>) -> Client {
+    let options = options.into();
+    let brokers = options.config().brokers.len();
+    let client = connect_with(options).await.unwrap();
     within(client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == brokers)).await.unwrap();
     client
 }

@@ -205,6 +205,40 @@ def test_an_unreadable_task_is_postponed(
 
 
 @pytest.mark.parametrize(
+    ("body", "outcome"),
+    [
+        (b'{"f1": [{"price": "1.10"}]}', "[Line(price=Decimal('1.10'))] 1 kept"),
+        (b'{"\xc3\xa9": null, "__dict__": 2, "f1": []}', "[] 2 None"),
+        (b'{"f1": [], "\\u00e9": "\\ud83d"}', "[] 1 \ud83d"),
+        (b'{"f1": [], "f0": []}', "the argument 'f0' is unknown"),
+        (b'{"__dict__": 2}', "the argument 'f1' is missing"),
+        (b'{"f1": [], "__dict__": 0}', "the argument '__dict__' is invalid: Expected `int` >= 1"),
+    ],
+    ids=range(6),
+)
+def test_arguments_are_read_alike_with_and_without_pydantic(
+    fleet: flota.Fleet, tasks: flota.Tasks, body: bytes, outcome: str
+) -> None:
+    @tasks.task
+    def plain(f1: list[Line], __dict__: Annotated[int, msgspec.Meta(ge=1)] = 1, é: Any = "kept") -> Any:
+        return f"{f1} {__dict__} {é}"
+
+    @tasks.task
+    def mixed(
+        f1: list[Line], __dict__: Annotated[int, msgspec.Meta(ge=1)] = 1, é: Any = "kept", user: User | None = None
+    ) -> Any:
+        return plain(f1, __dict__, é)
+
+    def outcome_of(id: str) -> Any:
+        status = tasks.status(id)
+        return status.result or (status.error or "").partition('": ')[2]
+
+    with flota.Worker(tasks):
+        for name in ("plain", "mixed"):
+            assert until(functools.partial(outcome_of, send_raw(fleet, name, body))) == outcome
+
+
+@pytest.mark.parametrize(
     "body",
     [b"", b"[7]", b'{"value": ', b'{"value": NaN}', b'{"value": "\xff"}', b'{"value": ' + b"[" * 200_000],
     ids=lambda it: it[:16],

@@ -85,6 +85,11 @@ class Codec:
         """Reads JSON, and raises one of `PARSE_ERRORS` if it does not fit. A validator's other errors pass."""
         return self._schema.parse if self._schema else parse_any
 
+    @property
+    def msgspec_type(self) -> Any:
+        """The type that msgspec reads as `parse` does, or `None` if there is none."""
+        return self._schema.msgspec_type if self._schema else Any
+
     @cached_property
     def _schema(self) -> Schema | None:
         """Built on first use, when the type's forward references can be resolved."""

@@ -16,6 +16,8 @@ from ._arguments import describe
 class Schema:
     parse: Callable[[bytes], Any]
     dump: Callable[[object], str]
+    msgspec_type: Any = None
+    """`None` if Pydantic reads the type."""
 
     def __init__(self, annotation: Any) -> None:
         annotation = getattr(annotation, "__value__", annotation)  # Of a `type` statement.
@@ -29,6 +31,7 @@ class Schema:
         else:
             _check_classes(msgspec.inspect.type_info(annotation), set())
             self.parse, self.dump = msgspec.json.Decoder(annotation).decode, dump_any
+            self.msgspec_type = annotation
 
 
 def dump_any(data: object) -> str:

@@ -11,6 +11,7 @@ from inspect import Parameter
 from typing import Any
 
 import msgspec
+from msgspec import NODEFAULT, UNSET
 
 from ._codec import PARSE_ERRORS, Codec, encode_any, parse_any
 from ._errors import InvalidInput, invalid
@@ -37,7 +38,7 @@ class Signature:
 
     def check(self) -> None:
         """Fails for an annotation that no value could fit, which would postpone every task."""
-        _ = self._codecs
+        _ = self._codecs, self._parse_all
 
     def encode(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> bytes:
         """Leaves out defaults, so that a worker without a new parameter can still run the task."""
@@ -57,6 +58,12 @@ class Signature:
 
     def decode(self, body: bytes) -> dict[str, Any]:
         """Returns the arguments by name, or raises `Unreadable`."""
+        if self._parse_all:
+            try:
+                pairs = zip(self._parsers, msgspec.structs.astuple(self._parse_all(body)), strict=True)
+                return {name: value for name, value in pairs if value is not UNSET}
+            except PARSE_ERRORS:
+                pass  # The loop names the argument, and accepts lone surrogates.
         arguments, parsers = _fields(body), self._parsers
         for name, text in arguments.items():
             if (parse := parsers.get(name) or parsers.get(self._rest or "")) is None:
@@ -86,6 +93,20 @@ class Signature:
     @functools.cached_property
     def _parsers(self) -> dict[str, Callable[[bytes], Any]]:
         return {name: self._codecs[name].parse for name in self._signature.parameters}
+
+    @functools.cached_property
+    def _parse_all(self) -> Callable[[bytes], msgspec.Struct] | None:
+        """Reads all arguments in one pass, if msgspec reads each of them."""
+        types = {name: self._codecs[name].msgspec_type for name in self._parsers}
+        if self._rest or any(it is None for it in types.values()):
+            return None
+        # A struct reserves some names, so its fields have numbers.
+        fields = [
+            (f"f{at}", it, msgspec.field(name=name, default=NODEFAULT if name in self.required else UNSET))
+            for at, (name, it) in enumerate(types.items())
+        ]
+        struct = msgspec.defstruct("Arguments", fields, kw_only=True, forbid_unknown_fields=True)
+        return msgspec.json.Decoder(struct).decode
 
     @functools.cached_property
     def _codecs(self) -> dict[str, Codec]:

@@ -354,6 +354,33 @@ def test_def_handlers_work_under_gevent(start, prelude, run):
 
 @needs("gevent")
 @patch_orders
+def test_only_the_thread_of_the_application_uses_gevent(start, prelude):
+    """Two threads that load gevent's hub at the same time can both hang."""
+    source = """
+        main = threading.get_native_id()
+        gevent.monkey.get_original("time", "sleep")(1.5)  # The client's thread wakes once a second.
+        with flota.Worker(group.handler(lambda job: threading.get_native_id())):
+            say(f"handled here: {group.wait(send()).result == main}")
+        say(f"hubs: {sum(isinstance(it, gevent.hub.Hub) for it in __import__('gc').get_objects())}")
+    """
+    output = start(*prelude, source).finish()
+    assert "handled here: True" in output
+    assert "hubs: 1" in output
+
+
+@needs("gevent")
+def test_a_running_worker_survives_the_patches_of_gevent(start):
+    source = f"""
+        with flota.Worker(group.handler(lambda job: time.sleep(0.05) or job.data)):
+            group.wait(send())
+            {PATCH}
+            say([group.wait(id).result for id in [send(n) for n in (1, 2, 3, 4)]])
+    """
+    assert "[1, 2, 3, 4]" in start(PRELUDE, source).finish()
+
+
+@needs("gevent")
+@patch_orders
 def test_async_handlers_fail_clearly_under_gevent(start, prelude):
     source = """
         @group.handler

@@ -1,8 +1,6 @@
 """The running client of one process, and the ways of waiting for its results."""
 
-import _thread
 import asyncio
-import contextlib
 import os
 import threading
 import weakref
@@ -11,12 +9,13 @@ from contextvars import ContextVar
 
 from ._events import CLOSED, Dispatcher, Event, LoopDispatcher, Start, decode_batch, wait_for_events
 from ._exit import close_at_exit
-from ._native import Queue, Refused
+from ._gevent import has_green_threads
+from ._native import Queue
 from ._promise import SIGNAL_CHECK_SECONDS, Promise
+from ._receiver import Receiver
 
 # This many waiting threads get their results directly, each through two file descriptors. Further ones share a queue.
 DIRECT_QUEUES = 16
-SWEEP_SECONDS = 1.0
 
 handling: "ContextVar[Client]" = ContextVar("handling")
 """In a handler, the client that has called it."""
@@ -30,7 +29,8 @@ class Client:
         self.is_exiting = False
         self.failed_workers: dict[object, str] = {}
         self.background = Dispatcher(Queue(options, env))
-        self._thread: int | None = None
+        self.receiver = Receiver(self.background, self._sweep, lambda: self._closed.set(self._close_result))
+        self._has_thread = False
         self._loops: dict[weakref.ref[asyncio.AbstractEventLoop], LoopDispatcher] = {}
         self._direct: list[Queue | None] = [None] * DIRECT_QUEUES
         self._crowd: Dispatcher | None = None
@@ -41,8 +41,8 @@ class Client:
     def start(self) -> None:
         close_at_exit(self)
         try:
-            # `threading` prints an error when one of its threads ends after gevent's patches or a greenlet's fork.
-            self._thread = _thread.start_new_thread(self._receive, ())
+            self.receiver.start()
+            self._has_thread = True
         except RuntimeError:
             # Python 3.12 starts no thread in an exit hook. Sends work without it.
             if threading.main_thread().is_alive():
@@ -94,8 +94,8 @@ class Client:
         if not self._is_closing:
             self._is_closing = True
             self.background.submit(lambda queue: queue.close(options), self._on_closed)
-            if self._thread is None:
-                self._receive()
+            if not self._has_thread:
+                self.receiver.run()
         return self._closed
 
     def begin_exit(self) -> None:
@@ -121,7 +121,7 @@ class Client:
         # The background thread cannot serve these: it logs, and the sender may be a log handler that holds its lock.
         if (crowd := self._crowd) is None:
             crowd = Dispatcher(self.background.queue.another())
-            _thread.start_new_thread(_receive_all, (crowd, lambda: None))
+            Receiver(crowd).start()
             self._crowd = crowd
         result: Promise[Event] = Promise()
         token = crowd.submit(start, result.set)
@@ -129,10 +129,6 @@ class Client:
             return result.wait()
         finally:
             crowd.abort(token)
-
-    def _receive(self) -> None:
-        _receive_all(self.background, self._sweep)
-        self._closed.set(self._close_result)
 
     def _sweep(self) -> None:
         """Releases the jobs of each closed loop, takes the results of its sends, and then frees its queue."""
@@ -148,21 +144,12 @@ class Client:
         return [(key, it) for key, it in self._loops.copy().items() if (loop := key()) is None or loop.is_closed()]
 
 
-def _receive_all(dispatcher: Dispatcher, after_each: Callable[[], None]) -> None:
-    # Under gevent, this is a greenlet, which a forked child inherits.
-    with contextlib.suppress(Refused):
-        while dispatcher.receive():
-            after_each()
-            wait_for_events(dispatcher.queue, SWEEP_SECONDS)
-        after_each()
-
-
 def _request_directly(queue: Queue, start: Start) -> Event:
     token = start(queue)
     try:
         queue.flush()
         while True:
-            wait_for_events(queue, SIGNAL_CHECK_SECONDS)
+            wait_for_events(queue, SIGNAL_CHECK_SECONDS, has_green_threads())
             if (batch := queue.take()) is None:
                 return CLOSED
             for event in decode_batch(batch):

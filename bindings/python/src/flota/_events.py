@@ -4,17 +4,16 @@ import asyncio
 import contextvars
 import importlib
 import logging
-import select
 import threading
 import time
 import weakref
 from collections.abc import Callable
+from select import POLLIN, poll
 from typing import Any
 
 import msgspec
 
 from ._errors import to_error
-from ._gevent import has_green_threads
 from ._log import log, log_diagnostic
 from ._native import Queue
 
@@ -45,11 +44,11 @@ def value_of(event: Event, *, is_send: bool = False) -> Any:
     return event[2]
 
 
-def wait_for_events(queue: Queue, seconds: float) -> None:
+def wait_for_events(queue: Queue, seconds: float, is_green: bool) -> None:
     # A greenlet must let the others run, even if `select` is not patched.
-    poll = (importlib.import_module("gevent.select") if has_green_threads() else select).poll()
-    poll.register(queue.fileno(), select.POLLIN)
-    poll.poll(seconds * 1000)
+    poller = importlib.import_module("gevent.select").poll() if is_green else poll()
+    poller.register(queue.fileno(), POLLIN)
+    poller.poll(seconds * 1000)
 
 
 class Dispatcher:

@@ -106,6 +106,7 @@ class Runners:
     def _start(self, source: Source, function: Callable[[Any], Any]) -> None:
         client, concurrency = source.connection.client(), source.concurrency
         dispatcher, loop, threads = client.background, None, None
+        client.receiver.host_handlers()
         kinds, routes, default = _kinds(source, function), source.routes, (source, is_async(function))
         if True in kinds:
             # The loop also receives the jobs of a set's `def` tasks, because one runner has one queue.

@@ -36,6 +36,7 @@ PRELUDE = """
             time.sleep(0.02)
 """
 PATCH = "import gevent.monkey; gevent.monkey.patch_all()"
+COUNT_HUBS = "import gc; say(f'hubs: {sum(isinstance(it, gevent.hub.Hub) for it in gc.get_objects())}')"
 start_methods = pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
 patch_orders = pytest.mark.parametrize(
     "prelude",
@@ -356,12 +357,12 @@ def test_def_handlers_work_under_gevent(start, prelude, run):
 @patch_orders
 def test_only_the_thread_of_the_application_uses_gevent(start, prelude):
     """Two threads that load gevent's hub at the same time can both hang."""
-    source = """
+    source = f"""
         main = threading.get_native_id()
         gevent.monkey.get_original("time", "sleep")(1.5)  # The client's thread wakes once a second.
         with flota.Worker(group.handler(lambda job: threading.get_native_id())):
-            say(f"handled here: {group.wait(send()).result == main}")
-        say(f"hubs: {sum(isinstance(it, gevent.hub.Hub) for it in __import__('gc').get_objects())}")
+            say(f"handled here: {{group.wait(send()).result == main}}")
+        {COUNT_HUBS}
     """
     output = start(*prelude, source).finish()
     assert "handled here: True" in output
@@ -369,14 +370,21 @@ def test_only_the_thread_of_the_application_uses_gevent(start, prelude):
 
 
 @needs("gevent")
-def test_a_running_worker_survives_the_patches_of_gevent(start):
+def test_a_running_worker_keeps_native_threads_after_the_patches_of_gevent(start):
     source = f"""
-        with flota.Worker(group.handler(lambda job: time.sleep(0.05) or job.data)):
+        sleep = time.sleep
+        with flota.Worker(group.handler(lambda job: sleep(0.2) or job.data)):
             group.wait(send())
             {PATCH}
             say([group.wait(id).result for id in [send(n) for n in (1, 2, 3, 4)]])
+            {COUNT_HUBS}
     """
-    assert "[1, 2, 3, 4]" in start(PRELUDE, source).finish()
+    output = start(PRELUDE, source).finish()
+    assert "[1, 2, 3, 4]" in output
+    assert "hubs: 1" in output
+    # `threading` prints a KeyError for any thread that starts before the patches and ends after them.
+    assert set(re.findall(r"^(\w+(?:Error|Exit)):", output, re.MULTILINE)) <= {"KeyError"}, output
+    assert "flota/_" not in output
 
 
 @needs("gevent")

@@ -26,7 +26,6 @@ class Receiver:
         on_end: Callable[[], None] = lambda: None,
     ) -> None:
         self._dispatcher, self._after_each, self._on_end = dispatcher, after_each, on_end
-        self._has_handlers = False
         # The lock that a native thread holds until it ends. The thread ends early if this changes.
         self._native: _thread.LockType | None = None
 
@@ -44,7 +43,7 @@ class Receiver:
 
     def host_handlers(self) -> None:
         """After gevent's patches, replaces a native thread with a greenlet, so that handlers share the caller's hub."""
-        if not self._has_handlers and (native := self._native) and has_green_threads():
+        if (native := self._native) and has_green_threads():
             self._native = None
             try:
                 # The empty request wakes the thread.
@@ -52,16 +51,13 @@ class Receiver:
                 native.acquire(timeout=HANDOVER_SECONDS)
             finally:
                 self.start()
-        self._has_handlers = True
 
     def run(self, native: _thread.LockType | None = None) -> None:
         with contextlib.suppress(Refused):
             while self._native is native and self._dispatcher.receive():
                 self._after_each()
                 if self._native is native:
-                    # Patches that come while handlers run make further handlers greenlets of this thread.
-                    is_green = has_green_threads() and (native is None or self._has_handlers)
-                    wait_for_events(self._dispatcher.queue, IDLE_SECONDS, is_green)
+                    wait_for_events(self._dispatcher.queue, IDLE_SECONDS, native is None and has_green_threads())
             self._after_each()
         if self._native is native:
             self._on_end()

@@ -1,5 +1,6 @@
 """The threads of a `def` handler."""
 
+import _thread
 import contextvars
 import logging
 import threading
@@ -22,7 +23,9 @@ class Threads:
         self, function: Callable[[Any], object], context: contextvars.Context, limit: int, flush: Callable[[], None]
     ) -> None:
         self._function, self._context, self._limit, self._flush = function, context, limit, flush
-        self._lock = threading.Lock()
+        # A worker that has started before gevent's patches keeps native threads, as its `Receiver` does.
+        self._new_lock, self._start_thread = threading.Lock, _thread.start_new_thread
+        self._lock = self._new_lock()
         self._calls: deque[Call] = deque()
         self._sleepers: list[Callable[[], None]] = []
         self._count = 0
@@ -52,7 +55,10 @@ class Threads:
             self._count += 1
             name = f"flota-{getattr(self._function, '__name__', 'handler')}-{self._count}"
         try:
-            threading.Thread(target=self._work, name=name, daemon=True).start()
+            if self._start_thread is _thread.start_new_thread:
+                threading.Thread(target=self._work, name=name, daemon=True).start()
+            else:
+                self._start_thread(self._work, ())
         except RuntimeError as error:
             with self._lock:
                 self._count -= 1
@@ -62,7 +68,7 @@ class Threads:
         return True
 
     def _work(self) -> None:
-        alarm = threading.Lock()
+        alarm = self._new_lock()
         alarm.acquire()
         self._is_waking = False
         while True:

@@ -1,5 +1,6 @@
 //! Two restricted servers, and clients that check their own diagnostics when they close.
 
+use std::collections::HashSet;
 use std::io::Read;
 use std::net::TcpStream;
 use std::ops::Deref;
@@ -114,12 +115,20 @@ impl Checked {
     /// Closes the client, and asserts that it finished its work, kept its connections and gave only the expected warnings.
     pub(crate) async fn close(mut self, expected: &[&str]) {
         assert_eq!(within(self.client.close(Duration::from_secs(10))).await.unwrap().failed, 0);
-        let mut seen = Vec::new();
+        let (mut seen, mut slow) = (Vec::new(), HashSet::new());
         while let Some(diagnostic) = within(self.diagnostics.next()).await {
             // The test servers have no persistence.
             let is_expected = diagnostic.code() == "risky_setting" || expected.contains(&diagnostic.code());
-            // On a busy machine, a server can really be slow.
-            let is_load = diagnostic.code() == "broker_slow" && !flota_test_support::checks_timing();
+            // On a busy machine, a server can really be slow, and then recover.
+            let broker = diagnostic.broker().map(|broker| broker.to_string());
+            let is_load = match diagnostic.code() {
+                "broker_slow" => {
+                    slow.insert(broker);
+                    !flota_test_support::checks_timing()
+                }
+                "broker_fast_again" => slow.remove(&broker),
+                _ => false,
+            };
             assert!(diagnostic.level() < Level::Warn || is_expected || is_load, "{diagnostic:?}");
             seen.push(format!("{} {diagnostic}", diagnostic.code()));
         }

@@ -362,6 +362,7 @@ def test_only_the_thread_of_the_application_uses_gevent(start, prelude):
         gevent.monkey.get_original("time", "sleep")(1.5)  # The client's thread wakes once a second.
         with flota.Worker(group.handler(lambda job: threading.get_native_id())):
             say(f"handled here: {{group.wait(send()).result == main}}")
+        fleet.close()
         {COUNT_HUBS}
     """
     output = start(*prelude, source).finish()

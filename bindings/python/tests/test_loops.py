@@ -44,6 +44,19 @@ def test_an_unreferenced_fleet_frees_its_threads_and_sockets(flota_brokers):
     until(lambda: descriptors() <= before + 4 and len(sys._current_frames()) <= threads)
 
 
+def test_a_closed_fleet_frees_its_sockets_without_the_garbage_collector(flota_brokers):
+    before = descriptors()
+    gc.disable()
+    try:
+        for _ in range(10):
+            with flota.connect() as fleet:
+                fleet.topic("t").send(1)
+        del fleet
+        until(lambda: len(os.listdir("/dev/fd")) <= before + 4)
+    finally:
+        gc.enable()
+
+
 def test_a_fleet_and_a_worker_serve_one_lifespan_after_another(fleet):
     topic, request = fleet.topic("t"), contextvars.ContextVar("request", default=None)
     group, loops = topic.group("g", track="1h"), []

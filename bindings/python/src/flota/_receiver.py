@@ -61,5 +61,7 @@ class Receiver:
             self._after_each()
         if self._native is native:
             self._on_end()
+            # They refer to the client, whose sockets must not wait for the garbage collector.
+            self._after_each = self._on_end = lambda: None
         if native:
             native.release()

@@ -75,6 +75,7 @@ class Group(Generic[T]):
             self._decode,
             self._encode,
             has_jobs=True,
+            pool=pool,
         )
 
     def handler(self, function: Callable[[Job[T]], R]) -> Callable[[Job[T]], R]:

@@ -11,7 +11,7 @@ import os
 import types
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from ._arguments import describe
 from ._codec import Codec
@@ -23,6 +23,9 @@ from ._loops import is_task_exiting
 from ._native import Queue, on_fork
 from ._signals import SecondSignal
 from ._verdicts import Reject, Unreadable, explain, is_deliberate, shorten, verdict_of
+
+if TYPE_CHECKING:
+    from ._group import Pool
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -49,6 +52,7 @@ class Source:
     has_jobs: bool = False
     routes: Mapping[str, tuple[Source, bool]] | None = None
     """For a set of tasks: the source of each name, and whether the handler's call for that name is async."""
+    pool: Pool | None = None
 
     def decorate(self, function: F) -> F:
         """Returns a wrapper, because a function can serve several workers, and a method takes no attributes."""

@@ -142,7 +142,7 @@ class Tasks:
         slots = self._options.get("concurrency") or (self._pool._slots if self._pool else None)
         whole = Source(f"set {self.name}", self._connection, (), slots, start, _refuse, encode_any, has_jobs=True)
         routes = {name: (self._route(whole, it), is_async(it.function)) for name, (it, _) in declared.items()}
-        return replace(whole, routes=routes), CALL
+        return replace(whole, routes=routes, pool=self._pool), CALL
 
     def _route(self, whole: Source, signature: Signature) -> Source:
         title = f"task {signature.name} of {self.name}"

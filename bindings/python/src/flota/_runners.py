@@ -13,9 +13,9 @@ from ._events import CLOSED, HANDLE, REJECTED, Dispatcher, Event
 from ._handlers import Call, Source, is_async
 from ._log import log
 from ._loops import Sentinel
-from ._native import Refused
+from ._native import Queue, Refused
 from ._promise import Promise
-from ._threads import Threads
+from ._threads import threads_for
 
 Handler = tuple[Source, Callable[[Any], Any]]
 
@@ -105,7 +105,7 @@ class Runners:
 
     def _start(self, source: Source, function: Callable[[Any], Any]) -> None:
         client, concurrency = source.connection.client(), source.concurrency
-        dispatcher, loop, threads = client.background, None, None
+        dispatcher, loop, threads, member = client.background, None, None, object()
         client.receiver.host_handlers()
         kinds, routes, default = _kinds(source, function), source.routes, (source, is_async(function))
         if True in kinds:
@@ -115,14 +115,13 @@ class Runners:
             dispatcher = client.dispatcher_of(loop)
             self._loop_dispatchers.add(dispatcher)
         if False in kinds:
-            concurrency, empty = concurrency or DEFAULT_THREADS, contextvars.Context()
-            empty.run(handling.set, client)
-            threads = Threads(function, empty, concurrency, dispatcher.queue.flush)
+            concurrency = concurrency or DEFAULT_THREADS
+            threads = threads_for(client, source, getattr(function, "__name__", "handler"), concurrency)
 
         def on_event(event: Event) -> None:
             if event[0] != HANDLE:
                 if threads:
-                    threads.close()
+                    threads.leave(member)
                 return self._on_end(source, event)
             route, is_on_loop = routes.get(event[2][1][TASK_NAME], default) if routes else default
             if loop and loop.is_closed():
@@ -132,9 +131,15 @@ class Runners:
                 call = Call(dispatcher, route, event)
                 call.task = context.run(loop.create_task, call.arun(function))
             elif threads:
-                threads.submit(Call(dispatcher, route, event))
+                threads.submit(Call(dispatcher, route, event), member, function)
 
-        token = dispatcher.submit(lambda queue: source.start(queue, concurrency), on_event)
+        def start(queue: Queue) -> int:
+            token = source.start(queue, concurrency)
+            if threads:
+                threads.join(member)
+            return token
+
+        token = dispatcher.submit(start, on_event)
         self._tokens.setdefault(client, []).append(token)
         dispatcher.queue.flush()
         log(logging.INFO, "handler_started", f"started the handler of {source.title}")

@@ -111,8 +111,11 @@ class Call:
                 self._succeed(function(self._source.decode(self, value[1], body)))
         except BaseException as error:
             self._fail(error)
+            _forget_frames(error)
         finally:
             del self._dispatcher.interrupts[token]
+            if self.aborted:
+                _detach(self.aborted)
 
     async def arun(self, function: Callable[[Any], Any]) -> None:
         _, token, value, body = self._event
@@ -126,9 +129,12 @@ class Call:
             self._fail(error)
             if isinstance(error, (KeyboardInterrupt, SecondSignal)):
                 raise
+            _forget_frames(error)
         finally:
             self._dispatcher.interrupts.pop(token, None)
             self.task = None
+            if self.aborted:
+                _detach(self.aborted)
         self._dispatcher.flush()
 
     def progress(self, percent: float) -> None:
@@ -154,6 +160,8 @@ class Call:
         if self.task is not None:
             with contextlib.suppress(RuntimeError):  # The loop has closed.
                 self.task.cancel()
+            if not self._has_task_started:
+                self.task = None  # Its traceback will refer to this call.
         if code != "cancelled":
             option = " (option handler_timeout)" if code == "handler_timeout" and self._source.has_jobs else ""
             self._log(logging.WARNING, "handler_aborted", f"is asked to stop: {message}{option}")
@@ -204,3 +212,13 @@ class Call:
         details = self._event[2][1]
         job = f" (job {details[0]}, attempt {details[3]})" if self._source.has_jobs else ""
         log(level, code, f"the handler of {self._source.title}{job} {predicate}", error)
+
+
+def _forget_frames(error: BaseException) -> None:
+    """Frees the handler's variables now, even if one refers to the error. A log record has its own traceback."""
+    BaseException.with_traceback(error, None)
+
+
+def _detach(aborted: Aborted) -> None:
+    """Once raised, the error refers to frames, which refer to it through the job."""
+    aborted.__traceback__ = aborted.__context__ = aborted.__cause__ = None

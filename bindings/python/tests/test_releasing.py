@@ -7,7 +7,7 @@ import time
 import weakref
 
 import pytest
-from processes import until
+from processes import python, until
 
 import flota
 
@@ -78,3 +78,25 @@ def test_a_job_frees_its_variables_however_it_ends(fleet, variables, end, monkey
     with flota.Worker(group.handler(blocking if callable(end) else waiting)):
         assert group.wait(fleet.topic("t").send(1).id).state == ("done" if end is returns else "dead")
         until(lambda: not variables)
+
+
+def test_a_process_that_keeps_opening_clients_gets_one_warning(flota_brokers):
+    source = """if True:
+        import flota
+        def used():
+            fleet = flota.connect()
+            fleet.health()
+            return fleet
+        closed, idle = [used() for _ in range(20)], [flota.connect() for _ in range(40)]
+        for fleet in closed:
+            fleet.close()
+        kept = [used() for _ in range(31)]
+        print("31 are open")
+        kept.append(used())
+        print("32 are open")
+        kept += [used() for _ in range(3)]
+    """
+    with python("-c", source, brokers=flota_brokers.addresses[0]) as program:
+        before, warning, after = program.finish().splitlines()
+    assert (before, after) == ("31 are open", "32 are open")
+    assert warning.endswith("[many_clients]")

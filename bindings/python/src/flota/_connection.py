@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import json
+import logging
 import os
 import threading
 import weakref
@@ -13,6 +14,7 @@ from typing import NoReturn
 from ._client import Client, handling
 from ._errors import FlotaError, checked, failure_of, invalid
 from ._events import REJECTED, RESOLVED, Event
+from ._log import log
 from ._native import Handle, Queue, Refused
 from ._promise import Promise
 
@@ -20,9 +22,12 @@ Start = Callable[[Client, Queue], int]
 
 # The options that still apply to the brokers of a test.
 PORTABLE_OPTIONS = ("namespace", "service", "wait", "body_bytes", "pending_bytes", "slow_when_failing")
+# Each client has threads, and sockets to every broker.
+MANY_CLIENTS = 32
 
 _connections: weakref.WeakValueDictionary[int, Connection] = weakref.WeakValueDictionary()
 _test_brokers: list[str] | None = None
+_warned_in: int | None = None
 
 
 class Connection:
@@ -61,6 +66,8 @@ class Connection:
             except BaseException:
                 _abandon(self._clients)
                 raise
+            if sum(pid in it._clients and it._closed_in != pid for it in _all_connections()) >= MANY_CLIENTS:
+                _report_many_clients(pid)
         return client
 
     def request(self, start: Start) -> Event:
@@ -147,7 +154,7 @@ def redirect(brokers: list[str] | None) -> list[str] | None:
     """Closes all clients, and lets the next ones use these brokers. Returns the previous brokers."""
     global _test_brokers
     previous, _test_brokers = _test_brokers, brokers
-    connections = [connection for reference in _connections.valuerefs() if (connection := reference())]
+    connections = _all_connections()
     for closed in [connection.close('{"grace": 1}') for connection in connections]:
         closed.wait()
     for connection in connections:
@@ -157,6 +164,20 @@ def redirect(brokers: list[str] | None) -> list[str] | None:
 
 def rejection(refused: Refused) -> Event:
     return REJECTED, 0, failure_of(refused), b""
+
+
+def _all_connections() -> list[Connection]:
+    return [connection for reference in _connections.valuerefs() if (connection := reference())]
+
+
+def _report_many_clients(pid: int) -> None:
+    global _warned_in
+    if _warned_in != pid:
+        _warned_in = pid
+        message = (
+            f"this process has {MANY_CLIENTS} open clients; call connect() once and share the fleet, or close each"
+        )
+        log(logging.WARNING, "many_clients", message)
 
 
 @functools.lru_cache(maxsize=1)

@@ -7,7 +7,11 @@ import { type Event, Kind, NO_BODY, takeEvents } from './events';
 import { openClients } from './exit';
 import { Handlers } from './handlers';
 import type { Diagnostic, Log } from './log';
+import type { Hooks } from './middleware';
 import { addon, checked, type NativeClient, type Token } from './native';
+import { Outbound } from './outbound';
+import { Observer, type OutcomeFields } from './outcomes';
+import { listen } from './wake';
 
 interface Pending {
   readonly end: (event: Event) => void;
@@ -24,14 +28,20 @@ export interface RequestOptions {
 export class Client {
   readonly native: NativeClient;
   readonly handlers: Handlers;
+  readonly outbound: Outbound;
+  readonly #observers: readonly Observer[];
+  readonly #wake;
   readonly #pending = new Map<Token, Pending>();
   /** Keeps the process alive while a request is pending. */
   readonly #anchor;
   #isFlushDue = false;
 
-  constructor(options: string, env: Record<string, string>, readonly log: Log) {
+  constructor(options: string, env: Record<string, string>, readonly log: Log, readonly hooks: Hooks) {
     this.native = checked(() => new addon.Client(options, env, () => this.#receive()));
     this.handlers = new Handlers(this.native, () => this.#flushSoon());
+    this.outbound = new Outbound(hooks.aroundSend, log);
+    this.#observers = hooks.onOutcome.map((hook) => new Observer(hook, log));
+    this.#wake = listen(this.native, () => this.#receive());
     this.#anchor = new MessageChannel().port1;
     openClients.add(this);
   }
@@ -60,17 +70,18 @@ export class Client {
   /** Returns the number of operations that did not finish. Throws at once if an option is wrong. */
   close(options: string): Promise<number> {
     const token = checked(() => this.native.close(options));
-    return this.request<number>(() => token, { purpose: 'send' }).then(({ value }) => value).finally(() => {
+    return this.request<number>(() => token, { purpose: 'send' }).then(({ value }) => value).finally(async () => {
       this.#end().events.forEach((event) => this.#dispatch(event));
       for (const token of this.#pending.keys()) this.#abandon(token);
       this.handlers.abandon();
+      await Promise.all(this.#observers.map((observer) => observer.finish()));
     });
   }
 
   /** Ends the client while the process exits. Returns a report if sends have failed. */
   exit(): string | null {
     const { events, losses } = this.#end();
-    for (const event of events) if (event.kind === Kind.Log) this.#dispatch(event);
+    for (const event of events) if (event.kind === Kind.Log || event.kind === Kind.Outcomes) this.#dispatch(event);
     return losses;
   }
 
@@ -111,6 +122,8 @@ export class Client {
         return this.handlers.interrupt(event);
       case Kind.Log:
         return this.log.report(event.value as Diagnostic);
+      case Kind.Outcomes:
+        return this.#observers.forEach((observer) => (event.value as OutcomeFields[]).forEach((it) => observer.report(it)));
       case Kind.Item:
         return void this.#pending.get(event.token)?.items?.push(event);
       default:
@@ -124,6 +137,7 @@ export class Client {
     openClients.delete(this);
     const losses = this.native.exit();
     this.#anchor.close();
+    this.#wake?.destroy();
     const batches = [];
     for (let batch; (batch = takeEvents(this.native)).length > 0; ) batches.push(batch);
     return { events: batches.flat(), losses };

@@ -17,7 +17,11 @@ let isExiting = false;
 process.on('exit', () => {
   isExiting = true;
   for (const client of openClients) client.native.beginExit();
-  for (const client of openClients) fail(client.exit());
+  for (const client of openClients) {
+    fail(client.exit());
+    const { held } = client.outbound;
+    if (held > 0) fail(`${held} send(s) were lost, because the program exited before aroundSend had called next`);
+  }
   // The length includes the message that was sent last.
   for (const { writableLength } of waitingStreams) {
     if (writableLength > 1) fail(`${writableLength - 1} message(s) were not sent, because the program exited before their stream finished`);

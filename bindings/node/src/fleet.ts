@@ -6,6 +6,7 @@ import { Codec } from './codec';
 import { invalid } from './errors';
 import { Pool } from './group';
 import { type Diagnostic, Log, type Logger } from './log';
+import { type Middleware, readHooks } from './middleware';
 import { checked, type Destination } from './native';
 import { type Duration, encodeOptions, expectString, isRecord, type Optional, signalOf, type WaitOptions } from './options';
 import { Service, type ServiceOptions } from './service';
@@ -60,6 +61,8 @@ export type ConnectOptions = Optional<{
   slowWhenFailing: boolean;
   /** By default, warnings and errors go to standard error. */
   logger: Logger;
+  /** Wraps handlers and sends, and gets the outcomes of jobs. The first is outermost. */
+  middleware: readonly Middleware[];
 }>;
 
 export interface Health {
@@ -96,7 +99,9 @@ export class Fleet {
 
   /** @internal */
   constructor(options: ConnectOptions, env: Record<string, string>) {
-    this.#client = new Client(encodeOptions(options, 'logger'), env, new Log(options.logger));
+    const hooks = readHooks(options.middleware);
+    const json = encodeOptions({ ...options, middleware: undefined }, 'logger');
+    this.#client = new Client(json, env, new Log(options.logger), hooks);
   }
 
   /** Returns a set of named tasks, which is stored as the topic `name`. Declare all handlers of a set on one such object. */
@@ -149,6 +154,8 @@ export class Fleet {
    * Rejects with `Ambiguous` if a failed primary may have lost messages that it had confirmed.
    */
   async close(options?: Optional<{ grace: Duration }>): Promise<CloseReport> {
+    const { outbound } = this.#client;
+    if (outbound.held > 0) await outbound.started();
     return { failed: await (this.#closed ??= this.#client.close(encodeOptions(options))) };
   }
 

@@ -5,9 +5,10 @@ import { type Codec, decodeResult, encodeResult } from './codec';
 import { invalid } from './errors';
 import type { Event } from './events';
 import { Job, type JobDetails } from './job';
+import { aroundJob } from './middleware';
 import { type Body, checked, type Destination, type Handle } from './native';
 import { type Duration, encodeOptions, expectFunction, expectString, type Optional, signalOf, type WaitOptions } from './options';
-import { explain } from './verdicts';
+import { explain, Undecodable } from './verdicts';
 import { Runner } from './worker';
 
 /** A limit that all workers with the same `name` share, whatever their topic, group and language. */
@@ -135,8 +136,12 @@ export class Group<T = unknown, Result = unknown> {
     expectFunction(handler, 'the handler');
     if (rest.length > 0) throw invalid('run takes only a handler; pass the options to group');
     const { name: topic, codec } = this.#topic;
+    const hooks = this.#client.hooks.aroundJob;
     return new Runner(this.#client, () => this.#client.native.consume(this.#handle), {
-      start: (call, details: JobDetails, body) => handler(new Job(call, topic, this.name, details, codec.decode(body))),
+      start: (call, details: JobDetails, body) => {
+        const job = new Job(call, topic, this.name, details, decodeBody(codec, body));
+        return hooks.length === 0 ? handler(job) : aroundJob(hooks, job, () => handler(job));
+      },
       encode: (result) => (this.#isTracked ? this.#encode(result) : undefined),
     });
   }
@@ -172,4 +177,12 @@ export function toStatus<Result>({ value, body }: Event<StatusFields>): JobStatu
   const [state, isFinal, isPartial, attempt, progress, error] = value;
   const result = decodeResult(body) as Result | undefined;
   return { state, isFinal, isPartial, attempt: attempt ?? undefined, progress: progress ?? undefined, result, error: error ?? undefined };
+}
+
+function decodeBody<T>(codec: Codec<T>, body: Buffer): T {
+  try {
+    return codec.decode(body);
+  } catch (error) {
+    throw new Undecodable(explain(error).reason);
+  }
 }

@@ -7,7 +7,7 @@ import { scheduler } from 'node:timers/promises';
 import { Aborted, type ErrorCode, invalid } from './errors';
 import type { Event } from './events';
 import type { Body, NativeClient, Token } from './native';
-import { explain, Reject, Retry, Unreadable } from './verdicts';
+import { explain, Reject, Retry, Undecodable, Unreadable } from './verdicts';
 
 /** After starting handlers for this long, the event loop gets a turn for signals, sockets and acknowledgements. */
 const SLICE_MS = 5;
@@ -38,6 +38,10 @@ export class Call {
     return (this.#controller ??= new AbortController()).signal;
   }
 
+  get isSnoozed(): boolean {
+    return this.#snoozeMs !== undefined;
+  }
+
   abort(code: ErrorCode, message: string): void {
     (this.#controller ??= new AbortController()).abort(new Aborted(code, message));
   }
@@ -61,6 +65,7 @@ export class Call {
     this.#hasEnded = true;
     const { reason, place, verdict } = explain(error);
     if (error instanceof Unreadable) this.#native.unreadable(this.#token, reason);
+    else if (error instanceof Undecodable) this.#native.reject(this.#token, reason);
     else if (verdict instanceof Retry) this.#native.retry(this.#token, reason, verdict.afterMs);
     else if (verdict instanceof Reject) this.#native.reject(this.#token, reason);
     else this.#native.retry(this.#token, adapter.isReply ? reason : reason + place, null);

@@ -16,4 +16,5 @@ export { Reject, Retry } from './verdicts';
 export type { BodyOptions } from './codec';
 export type { Diagnostic, Logger } from './log';
 export type { Headers, Message, MessageOptions, Stored, Trace } from './message';
+export type { Middleware, Outcome } from './middleware';
 export type { Duration, WaitOptions } from './options';

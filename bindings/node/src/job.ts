@@ -6,6 +6,8 @@ import { type HeaderPairs, Message } from './message';
 import { describe, type Duration } from './options';
 import { delayMs } from './verdicts';
 
+export const TASK_HEADER = 'flota-task';
+
 /** Identifies the lease of an exclusive partition. Within one `store` and partition, a later owner has a larger token. */
 export interface Fence {
   readonly store: string;
@@ -16,7 +18,7 @@ export type JobDetails = [
   id: string, key: string | null, headers: HeaderPairs, attempt: number, partition: number, fence: [string, string] | null,
 ];
 
-export type JobCall = Pick<Call, 'signal' | 'progress' | 'snooze'>;
+export type JobCall = Pick<Call, 'signal' | 'isSnoozed' | 'progress' | 'snooze'>;
 
 /** A delivered message. Returning from the handler acknowledges it, and throwing retries it. */
 export class Job<T = unknown> extends Message<T> {
@@ -27,6 +29,8 @@ export class Job<T = unknown> extends Message<T> {
   readonly attempt: number;
   readonly topic: string;
   readonly group: string;
+  /** The name of the task, if the message is one. */
+  readonly task: string | undefined;
   readonly partition: number;
   readonly #fence: JobDetails[5];
   readonly #call: JobCall;
@@ -40,6 +44,7 @@ export class Job<T = unknown> extends Message<T> {
     this.attempt = attempt;
     this.topic = topic;
     this.group = group;
+    this.task = this.headers[TASK_HEADER];
     this.partition = partition;
     this.#fence = fence;
     this.#call = call;
@@ -56,6 +61,11 @@ export class Job<T = unknown> extends Message<T> {
    */
   get signal(): AbortSignal {
     return this.#call.signal;
+  }
+
+  /** @internal */
+  get isSnoozed(): boolean {
+    return this.#call.isSnoozed;
   }
 
   /** Sets the progress in the job's status, from 0 to 100. It is stored once a second, for a task or with the option `track`. */

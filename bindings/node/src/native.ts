@@ -11,6 +11,7 @@ export interface Handle<Kind> { readonly kind: Kind }
 export type Destination = Handle<'destination'>;
 
 export interface NativeClient {
+  takeWakeSocket?(): number;
   flush(): void;
   take(space: Buffer, offset: number): number | Buffer;
   abort(request: Token): void;

@@ -19,8 +19,13 @@ export type WaitOptions = Optional<{
 /** Returns the options as JSON, without the one that this package reads itself. */
 export function encodeOptions(options: unknown, own?: string): string {
   if (options === undefined) return '';
-  if (!isRecord(options)) throw invalid(`the options must be an object, not ${describe(options)}`);
-  return JSON.stringify(toJson(own === undefined ? options : { ...options, [own]: undefined }, 0));
+  const object = expectOptions(options);
+  return JSON.stringify(toJson(own === undefined ? object : { ...object, [own]: undefined }, 0));
+}
+
+export function expectOptions<Options>(options: Options | undefined): Partial<Options> {
+  if (options !== undefined && !isRecord(options)) throw invalid(`the options must be an object, not ${describe(options)}`);
+  return options ?? {};
 }
 
 /** `JSON.stringify` alone would drop a function, empty a `Map` and turn `NaN` into `null`. */

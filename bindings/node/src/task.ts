@@ -6,7 +6,7 @@ import { Codec, decodeResult, toJson } from './codec';
 import { invalid } from './errors';
 import { noteRefusal } from './exit';
 import { type JobStatus, toStatus } from './group';
-import { Job, type JobCall } from './job';
+import { Job, type JobCall, TASK_HEADER } from './job';
 import type { Destination, Handle } from './native';
 import { encodeOptions, expectString, signalOf, type WaitOptions } from './options';
 import { Sender } from './sender';
@@ -24,7 +24,7 @@ type ArgsAnd<Args, Rest extends unknown[]> =
 export interface Task<Args = object, Result = unknown> {
   /**
    * Runs the handler in this process, once and without a broker, for a test. The arguments and the result pass through JSON and the
-   * schema as if the task were sent. The job has an empty `id`, and is never aborted.
+   * schema as if the task were sent. The job has an empty `id`, passes no middleware, and is never aborted.
    */
   (...call: ArgsAnd<Args, []>): Promise<Result>;
   readonly name: string;
@@ -89,7 +89,7 @@ export class Sent<Result = unknown> {
 
 export function createTask(set: Source, to: Destination, declaration: Declaration): Task {
   const { name, args } = declaration;
-  const sender = new Sender<string, SendOptions>(set.client, to, TEXT_BODIES);
+  const sender = new Sender<string, SendOptions>(set.client, to, TEXT_BODIES, { topic: set.name, task: name });
   const send = async (given: unknown = {}, options?: SendOptions): Promise<Sent> => {
     let json: string;
     try {
@@ -121,8 +121,8 @@ async function callDirectly(set: Source, { name, args, handler }: Declaration, g
   } catch (error) {
     throw toInvalidInput(name, error);
   }
-  const call: JobCall = { signal: new AbortController().signal, progress() {}, snooze() {} };
-  const job = new Job(call, set.name, GROUP, ['', null, [['flota-task', name]], 1, 0, null], parsed.value);
+  const call: JobCall = { signal: new AbortController().signal, isSnoozed: false, progress() {}, snooze() {} };
+  const job = new Job(call, set.name, GROUP, ['', null, [[TASK_HEADER, name]], 1, 0, null], parsed.value);
   return JSON.parse(encodeTaskResult(await handler(parsed.value, job)));
 }
 

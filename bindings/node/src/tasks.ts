@@ -7,6 +7,7 @@ import { type GroupOptions, type JobStatus, Pool } from './group';
 import { Job, type JobDetails } from './job';
 import type { Json } from './json';
 import type { MessageOptions } from './message';
+import { aroundJob } from './middleware';
 import { type Body, checked, type Handle } from './native';
 import { type Duration, encodeOptions, expectFunction, expectString, type Optional, signalOf, type WaitOptions } from './options';
 import { createTask, type Declaration, encodeTaskResult, GROUP, Sent, type Source, type Task } from './task';
@@ -102,10 +103,14 @@ export class Tasks {
   run(...rest: never[]): Runner {
     if (rest.length > 0) throw invalid('run takes no arguments; pass the options to tasks, and each handler to task');
     const { client, handle: set } = this.#set;
+    const hooks = client.hooks.aroundJob;
     const runner = new Runner(client, () => client.native.runTasks(set, Array.from(this.#handled.values(), (task) => task.handle)), {
       start: (call, details: TaskDetails, body) => {
         const { args, handler } = this.#handled.get(details[7])!;
-        return andThen(args.parse(body), ({ value }) => handler(value, new Job(call, this.name, GROUP, details, value)));
+        return andThen(args.parse(body), ({ value }) => {
+          const job = new Job(call, this.name, GROUP, details, value);
+          return hooks.length === 0 ? handler(value, job) : aroundJob(hooks, job, () => handler(value, job));
+        });
       },
       encode: (result, details: TaskDetails) => this.#encode(details[7], result),
     });

@@ -117,7 +117,7 @@ export class Stream<T = unknown> {
 
 /** A work queue that spans the fleet. If `parse` converts the bodies, give their type before that as `Sent`. */
 export class Topic<T = unknown, Sent = T> extends Stream<T> {
-  readonly #sender = new Sender<Sent, SendOptions>(this.client, this.handle, this.codec);
+  readonly #sender = new Sender<Sent, SendOptions>(this.client, this.handle, this.codec, { topic: this.name, task: undefined });
 
   /** Resolves once a broker has stored the message. Rejects with `InvalidInput`, `NotSent` or `Ambiguous`. */
   send(data: Sent, options?: SendOptions): Promise<Stored> {
@@ -134,7 +134,7 @@ export class Topic<T = unknown, Sent = T> extends Stream<T> {
     return this.#sender.writable(options);
   }
 
-  /** Describes a job that is sent on a schedule. Its messages have the header `flota-tick`. */
+  /** Describes a job that is sent on a schedule. Its messages have the header `flota-tick`, and do not pass `aroundSend`. */
   recur(name: string, options: RecurOptions): Recurring<Sent> {
     const { client, codec } = this;
     const handle = checked(() => client.native.recurring(this.handle, expectString(name, 'the name'), encodeOptions(options)));

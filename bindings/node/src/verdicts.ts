@@ -30,6 +30,9 @@ export class Retry extends Error {
 /** A task's arguments do not fit its declaration. Only this package throws it, and never to the application. */
 export class Unreadable extends Error {}
 
+/** A job's body cannot be decoded. Only this package throws it, and never to the application. */
+export class Undecodable extends Error {}
+
 export function delayMs(options: unknown): number | null {
   return checked(() => addon.delayMs(encodeOptions(options, 'cause')));
 }

@@ -1,13 +1,11 @@
 // Runs the examples of the guide as they stand. The first line of each is a comment with its file name.
 
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import test, { after } from 'node:test';
 
-import { eventually, node, PACKAGE, start } from './support.mjs';
+import { eventually, freePort, node, PACKAGE, start } from './support.mjs';
 
 const examplesOf = (page) => readFileSync(`${PACKAGE}/${page}`, 'utf8').match(/(?<=^```[jt]s\n)[^]*?(?=^```)/gm);
 const examples = Object.fromEntries(examplesOf('../../docs/node.md').map((code) => [code.match(/^\/\/ (.*)/)[1], code]));
@@ -37,10 +35,7 @@ test('the first program needs no server', async (t) => {
 });
 
 test('the Express application bills an order, and stops on SIGTERM', async (t) => {
-  const [fleet, probe] = [start(t), createServer().listen(0, '127.0.0.1')];
-  await once(probe, 'listening');
-  const { port } = probe.address();
-  await once(probe.close(), 'close');
+  const [fleet, port] = [start(t), await freePort()];
   const child = node(t, ['main.mjs'], fleet, { cwd, env: { PORT: port } });
   const request = (path, options) => fetch(`http://127.0.0.1:${port}/${path}`, options);
   await eventually(() => request('ready').then(({ ok }) => ok, () => assert.equal(child.exitCode, null, child.errors)));

@@ -4,10 +4,7 @@ import test from 'node:test';
 import { setTimeout } from 'node:timers/promises';
 import { Worker as Thread } from 'node:worker_threads';
 
-import { eventually, node, PACKAGE, start } from './support.mjs';
-
-const script = (t, fleet, code, env) =>
-  node(t, ['-e', `const { connect, Worker } = require('flota'); (async () => { ${code} })()`], fleet, { env });
+import { eventually, node, PACKAGE, script, start } from './support.mjs';
 
 test('idle clients let the process exit, also without a broker', async (t) => {
   const fleet = start(t, { brokers: 2 });

@@ -23,7 +23,9 @@ test('a job has the body, key, headers and trace of its message', async (t) => {
   const [data, headers] = [{ text: 'ñ😀\ufffd\0\ud800', list: [null] }, JSON.parse('{"__proto__":"a","ñ":""}')];
   const { id } = await topic.send(data, { key: 'ñ', headers, trace });
   const [job] = await receive(topic, 1, { partitioned: true });
-  assert.deepEqual({ ...job }, { id, data, key: 'ñ', headers: { ...headers, ...trace }, attempt: 1, topic: 't', group: 'g', partition: 0 });
+  assert.deepEqual({ ...job }, {
+    id, data, key: 'ñ', headers: { ...headers, ...trace }, attempt: 1, topic: 't', group: 'g', task: undefined, partition: 0,
+  });
   assert.deepEqual(job.trace, trace);
   assert.ok(job.fence.token > 0n);
 });

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { createServer } from 'node:http';
 import { setTimeout } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
@@ -41,6 +42,42 @@ export function failure(Class, code, message = /./) {
     return true;
   };
 }
+
+/** Returns a promise, with the function `open` that resolves it. */
+export function gate() {
+  let open;
+  const promise = new Promise((resolve) => (open = resolve));
+  return Object.assign(promise, { open });
+}
+
+/** Returns the jobs that a new group of the topic receives, once there are `count`. */
+export async function receive(topic, count) {
+  const jobs = [];
+  const runner = topic.group('receiver', { concurrency: 1 }).run((job) => void jobs.push(job));
+  await eventually(() => jobs.length >= count);
+  await runner.stop();
+  return jobs;
+}
+
+/** Starts a web server that answers with the JSON of what `handle` returns. Returns its URL. */
+export async function serve(t, handle) {
+  const server = createServer(async (request, response) => response.end(JSON.stringify(await handle(request)))).listen(0, '127.0.0.1');
+  t.after(() => server.close());
+  await once(server, 'listening');
+  return `http://127.0.0.1:${server.address().port}`;
+}
+
+export async function freePort() {
+  const probe = createServer().listen(0, '127.0.0.1');
+  await once(probe, 'listening');
+  const { port } = probe.address();
+  await once(probe.close(), 'close');
+  return port;
+}
+
+/** Runs `code` in an async function of a new process, which has `connect` and `Worker`. */
+export const script = (t, fleet, code, env, flags = []) =>
+  node(t, [...flags, '-e', `const { connect, Worker } = require('flota'); (async () => { ${code} })()`], fleet, { env });
 
 /** Starts Node. Its `output` grows, and `ended` resolves to its exit status or signal. */
 export function node(t, args, fleet, { cwd = PACKAGE, env } = {}) {

@@ -8,7 +8,8 @@ const inner = JSON.parse(read('bindings/node/package.json'));
 const root = JSON.parse(read('package.json').replaceAll('bindings/node/', ''));
 const lock = read('bindings/node/package-lock.json');
 
-for (const field of ['name', 'version', 'license', 'engines', 'bin', 'main', 'exports', 'typesVersions', 'files', 'dependencies']) {
+const FIELDS = ['name', 'version', 'license', 'engines', 'bin', 'main', 'exports', 'typesVersions', 'files'];
+for (const field of [...FIELDS, 'dependencies', 'peerDependencies', 'peerDependenciesMeta']) {
   assert.deepEqual(root[field], inner[field], `package.json and bindings/node/package.json differ in "${field}"`);
 }
 assert(!lock.includes('"resolved"'), 'package-lock.json names a registry; run `npm install --omit-lockfile-registry-resolved`');

@@ -1,0 +1,82 @@
+// `flota/sentry`: a middleware that gives each job its own Sentry scope, continues the sender's trace, and reports failures.
+
+import {
+  captureException, captureMessage, continueTrace, getTraceData, type Scope, startNewTrace, startSpan, withIsolationScope,
+} from '@sentry/node';
+
+import type { Job } from './job';
+import type { Outcome, Outgoing } from './middleware';
+import { addTraceHeaders } from './propagation';
+import { explain, Retry } from './verdicts';
+
+type Attempt = Pick<Outcome, 'topic' | 'group' | 'task' | 'id' | 'attempt'>;
+
+/** The attempts whose exception is captured, until their outcomes arrive. Outcomes can be lost, so the oldest make room. */
+const explained = new Set<string>();
+const MAX_EXPLAINED = 20_000;
+
+/** Runs the handler in its own scope and span, and captures its error unless that is a `Retry`. */
+export function aroundJob(job: Job, next: () => Promise<unknown>): Promise<unknown> {
+  const { 'sentry-trace': sentryTrace, baggage } = job.headers;
+  const attributes = { ...messaging(job), 'messaging.message.id': job.id, 'messaging.message.retry.count': job.attempt - 1 };
+  const handle = (): Promise<unknown> => startSpan({ name: nameOf(job), op: 'queue.process', attributes }, async () => {
+    try {
+      return await next();
+    } catch (error) {
+      if (!(explain(error).verdict instanceof Retry)) capture(job, error);
+      throw error;
+    }
+  });
+  return withIsolationScope((scope) => {
+    label(scope, job);
+    return sentryTrace === undefined ? startNewTrace(handle) : continueTrace({ sentryTrace, baggage }, handle);
+  });
+}
+
+/** Adds the current trace to a message, unless it has the header `sentry-trace`. */
+export function aroundSend(message: Outgoing, next: () => Promise<unknown>): Promise<unknown> {
+  const send = (): Promise<unknown> => {
+    const { 'sentry-trace': sentryTrace, baggage } = getTraceData();
+    if (sentryTrace !== undefined && message.headers['sentry-trace'] === undefined) {
+      addTraceHeaders(message, { 'sentry-trace': sentryTrace, baggage }, 'sentry-');
+    }
+    return next();
+  };
+  return startSpan({ name: nameOf(message), op: 'queue.publish', attributes: messaging(message), onlyIfParent: true }, send);
+}
+
+/** Reports a dead letter that no captured exception explains, such as one with a bad body or after crashes. */
+export function onOutcome(outcome: Outcome): void {
+  if (outcome.state === 'done' || explained.delete(keyOf(outcome)) || outcome.state !== 'dead') return;
+  withIsolationScope((scope) => {
+    label(scope, outcome);
+    // The id keeps Sentry from dropping consecutive reports as duplicates, and the fingerprint groups them.
+    const message = `the job ${outcome.id} of ${nameOf(outcome)} is a dead letter: ${outcome.error}`;
+    const fingerprint = ['flota-dead-letter', outcome.topic, outcome.group, outcome.task ?? ''];
+    startNewTrace(() => captureMessage(message, { level: 'error', fingerprint }));
+  });
+}
+
+function capture(job: Job, error: unknown): void {
+  captureException(error, { mechanism: { type: 'flota', handled: false } });
+  explained.add(keyOf(job));
+  if (explained.size > MAX_EXPLAINED) explained.delete(explained.values().next().value!);
+}
+
+function label(scope: Scope, job: Attempt): void {
+  const { topic, group, task, id, attempt } = job;
+  scope.setTransactionName(nameOf(job));
+  scope.setTags({ 'flota.topic': topic, 'flota.group': group, 'flota.task': task, 'flota.id': id, 'flota.attempt': attempt });
+}
+
+function messaging({ topic }: Pick<Outgoing, 'topic'>): Record<string, string> {
+  return { 'messaging.system': 'flota', 'messaging.destination.name': topic };
+}
+
+function nameOf({ topic, task }: Pick<Outgoing, 'topic' | 'task'>): string {
+  return task ?? topic;
+}
+
+function keyOf({ topic, group, id, attempt }: Attempt): string {
+  return `${topic} ${group} ${id} ${attempt}`;
+}

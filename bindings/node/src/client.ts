@@ -1,7 +1,5 @@
 // The connection to the bridge: promises for its requests, and the life of its thread.
 
-import { MessageChannel } from 'node:worker_threads';
-
 import { type Failure, type Purpose, toError } from './errors';
 import { type Event, Kind, NO_BODY, takeEvents } from './events';
 import { openClients } from './exit';
@@ -30,19 +28,17 @@ export class Client {
   readonly handlers: Handlers;
   readonly outbound: Outbound;
   readonly #observers: readonly Observer[];
-  readonly #wake;
   readonly #pending = new Map<Token, Pending>();
   /** Keeps the process alive while a request is pending. */
-  readonly #anchor;
+  readonly #wake;
   #isFlushDue = false;
 
   constructor(options: string, env: Record<string, string>, readonly log: Log, readonly hooks: Hooks) {
-    this.native = checked(() => new addon.Client(options, env, () => this.#receive()));
+    this.native = checked(() => new addon.Client(options, env));
     this.handlers = new Handlers(this.native, () => this.#flushSoon());
     this.outbound = new Outbound(hooks.aroundSend, log);
     this.#observers = hooks.onOutcome.map((hook) => new Observer(hook, log));
     this.#wake = listen(this.native, () => this.#receive());
-    this.#anchor = new MessageChannel().port1;
     openClients.add(this);
   }
 
@@ -62,7 +58,7 @@ export class Client {
 
   /** Returns the event that ends a request, whether or not it has succeeded. */
   outcome(token: Token, items?: Event[]): Promise<Event> {
-    if (this.#pending.size === 0) this.#anchor.ref();
+    if (this.#pending.size === 0) this.#wake.ref();
     this.#flushSoon();
     return new Promise((end) => this.#pending.set(token, { end, items }));
   }
@@ -128,7 +124,7 @@ export class Client {
         return void this.#pending.get(event.token)?.items?.push(event);
       default:
         this.#pending.get(event.token)?.end(event);
-        if (this.#pending.delete(event.token) && this.#pending.size === 0) this.#anchor.unref();
+        if (this.#pending.delete(event.token) && this.#pending.size === 0) this.#wake.unref();
     }
   }
 
@@ -136,8 +132,7 @@ export class Client {
   #end(): { events: Event[]; losses: string | null } {
     openClients.delete(this);
     const losses = this.native.exit();
-    this.#anchor.close();
-    this.#wake?.destroy();
+    this.#wake.destroy();
     const batches = [];
     for (let batch; (batch = takeEvents(this.native)).length > 0; ) batches.push(batch);
     return { events: batches.flat(), losses };

@@ -11,7 +11,7 @@ export interface Handle<Kind> { readonly kind: Kind }
 export type Destination = Handle<'destination'>;
 
 export interface NativeClient {
-  takeWakeSocket?(): number;
+  takeWakeSocket(): number;
   flush(): void;
   take(space: Buffer, offset: number): number | Buffer;
   abort(request: Token): void;
@@ -67,7 +67,7 @@ export interface NativeBrokers {
 }
 
 interface Addon {
-  Client: new (options: string, env: Record<string, string>, wake: () => void) => NativeClient;
+  Client: new (options: string, env: Record<string, string>) => NativeClient;
   Listener: new () => NativeListener;
   Brokers: new (count: number) => NativeBrokers;
   delayMs(options: string): number | null;

@@ -4,14 +4,12 @@ import { Socket } from 'node:net';
 
 import type { NativeClient } from './native';
 
-/** The thread writes one byte for each batch. Node-API's own way to do this leaves a handle that Jest 29 reports as open. */
-export function listen(native: NativeClient, onBatch: () => void): Socket | undefined {
-  const fd = native.takeWakeSocket?.();
-  if (fd === undefined) return undefined;
-  const callback = (batches: number): boolean => {
-    for (let batch = 0; batch < batches; batch++) onBatch();
-    return true;
-  };
-  const options = { fd, readable: true, writable: false, onread: { buffer: Buffer.alloc(1024), callback } };
+/**
+ * Returns the socket to which the thread writes whenever a batch is ready. It keeps the process alive only while it is referenced.
+ * The addon uses no thread-safe function for this, because those come with a handle that Jest 29 reports as open.
+ */
+export function listen(native: NativeClient, onBatch: () => void): Socket {
+  const onread = { buffer: Buffer.alloc(64), callback: (): boolean => (onBatch(), true) };
+  const options = { fd: native.takeWakeSocket(), readable: true, writable: false, onread };
   return new Socket(options).unref();
 }

@@ -100,7 +100,7 @@ export class Fleet {
   /** @internal */
   constructor(options: ConnectOptions, env: Record<string, string>) {
     const hooks = readHooks(options.middleware);
-    const json = encodeOptions({ ...options, middleware: undefined }, 'logger');
+    const json = encodeOptions({ ...options, middleware: hooks.onOutcome.length > 0 || undefined }, 'logger');
     this.#client = new Client(json, env, new Log(options.logger), hooks);
   }
 

@@ -65,7 +65,7 @@ export class Call {
     this.#hasEnded = true;
     const { reason, place, verdict } = explain(error);
     if (error instanceof Unreadable) this.#native.unreadable(this.#token, reason);
-    else if (error instanceof Undecodable) this.#native.reject(this.#token, reason);
+    else if (error instanceof Undecodable) this.#native.undecodable(this.#token, reason);
     else if (verdict instanceof Retry) this.#native.retry(this.#token, reason, verdict.afterMs);
     else if (verdict instanceof Reject) this.#native.reject(this.#token, reason);
     else this.#native.retry(this.#token, adapter.isReply ? reason : reason + place, null);

@@ -50,6 +50,7 @@ export interface NativeClient {
   done(handler: Token, body: Body | undefined): void;
   retry(handler: Token, reason: string, afterMs: number | null): void;
   reject(handler: Token, reason: string): void;
+  undecodable(handler: Token, reason: string): void;
   unreadable(handler: Token, reason: string): void;
   snooze(handler: Token, afterMs: number): void;
 }

@@ -56,6 +56,17 @@ test('a Retry is no event, even as a cause', async (t) => {
   assert.deepEqual((await captured(fleet, 1)).map(textOf), ['real']);
 });
 
+test('a dead letter that no exception explains is one event', async (t) => {
+  const fleet = start(t, { middleware: [sentry] });
+  const garbled = await fleet.topic('t', { format: 'text' }).sendAll(['{', '{']);
+  const exhausted = await fleet.topic('t').send(1);
+  fleet.topic('t').group('g', { maxDeliveries: 2, retry: QUICK_RETRY }).run(() => { throw new Retry('busy'); });
+  const reports = Object.fromEntries((await captured(fleet, 3)).map((event) => [event.tags['flota.id'], event.message]));
+  assert.equal(events.length, 3);
+  for (const { id } of garbled) assert.match(reports[id], /is a dead letter: the body is not JSON/);
+  assert.match(reports[exhausted.id], /is a dead letter: busy/);
+});
+
 test("no job's user, tags, breadcrumbs or trace reach another job or the process", async (t) => {
   const fleet = start(t, { middleware: [sentry], slowWhenFailing: false });
   fleet.topic('t').group('g', { concurrency: 3, maxDeliveries: 1 }).run(async ({ data }) => {

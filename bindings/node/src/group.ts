@@ -1,5 +1,6 @@
 // Consumer groups, and the status of their jobs.
 
+import { Administered } from './administration';
 import type { Client } from './client';
 import { type Codec, decodeResult, encodeResult } from './codec';
 import { invalid } from './errors';
@@ -115,7 +116,7 @@ interface Source<T> {
 }
 
 /** A consumer group of a topic. It consumes nothing until you call `run`. */
-export class Group<T = unknown, Result = unknown> {
+export class Group<T = unknown, Result = unknown> extends Administered {
   readonly name: string;
   readonly #client: Client;
   readonly #topic: Source<T>;
@@ -124,10 +125,13 @@ export class Group<T = unknown, Result = unknown> {
 
   /** @internal */
   constructor(client: Client, topic: Source<T>, name: string, options: GroupOptions | undefined) {
-    this.name = expectString(name, 'the name of a group');
+    expectString(name, 'the name of a group');
+    const handle = checked(() => client.native.group(topic.handle, name, encodeOptions(options, 'pool'), Pool.handleOf(options?.pool)));
+    super(client, handle);
+    this.name = name;
     this.#client = client;
     this.#topic = topic;
-    this.#handle = checked(() => client.native.group(topic.handle, name, encodeOptions(options, 'pool'), Pool.handleOf(options?.pool)));
+    this.#handle = handle;
     this.#isTracked = options?.track !== undefined;
   }
 

@@ -5,6 +5,7 @@ export type { Sent, Task } from './task';
 export { uniqueId } from './topic';
 export type { Cancellation, Recurring, RecurOptions, Retention, SendOptions, Stream, StreamOptions, Topic, TopicOptions } from './topic';
 export type { Group, GroupOptions, JobState, JobStatus, Limit, Pool } from './group';
+export type { Counts, DeadLetter } from './administration';
 export type { Fence, Job } from './job';
 export type { Broadcast, BroadcastOptions, Listener, Published } from './broadcast';
 export type { CallOptions, Request, Service, ServiceOptions } from './service';

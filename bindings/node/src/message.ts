@@ -24,6 +24,10 @@ export interface Stored {
 
 export type HeaderPairs = [name: string, value: string][];
 
+export function toHeaders(pairs: HeaderPairs): Headers {
+  return pairs.length === 0 ? {} : Object.fromEntries([...pairs, ...pairs.toReversed()]);
+}
+
 export class Message<T> {
   /** The decoded body. */
   declare readonly data: T;
@@ -33,7 +37,7 @@ export class Message<T> {
   /** @internal */
   constructor(data: T, headers: HeaderPairs) {
     this.data = data;
-    this.headers = headers.length === 0 ? {} : Object.fromEntries([...headers, ...headers.toReversed()]);
+    this.headers = toHeaders(headers);
   }
 
   /** The sender's trace context, if it has sent a valid one. */

@@ -35,6 +35,11 @@ export interface NativeClient {
   call(service: Handle<'service'>, body: Body, options: string): Token;
   status(group: Handle<'group'>, id: string, waitOptions: string | undefined): Token;
   cancel(topic: Destination, id: string): Token;
+  groupOf(tasks: Handle<'tasks'>): Handle<'group'>;
+  counts(group: Handle<'group'>): Token;
+  deadLetters(group: Handle<'group'>, options: string): Token;
+  replay(group: Handle<'group'>, options: string): Token;
+  setPaused(group: Handle<'group'>, isPaused: boolean): Token;
   taskStatus(tasks: Handle<'tasks'>, id: string, waitOptions: string | undefined): Token;
   taskCancel(tasks: Handle<'tasks'>, id: string): Token;
   taskResult(tasks: Handle<'tasks'>, id: string, options: string): Token;

@@ -1,5 +1,6 @@
 // Sets of tasks: their declarations and their worker.
 
+import { Administered } from './administration';
 import { andThen, Arguments, type Schema } from './arguments';
 import type { Client } from './client';
 import { invalid } from './errors';
@@ -60,7 +61,7 @@ interface Handled extends Declaration {
 }
 
 /** A set of tasks, which share one topic and its group `tasks`. It consumes nothing until you call `run`. */
-export class Tasks {
+export class Tasks extends Administered {
   readonly name: string;
   readonly #set: Source;
   readonly #handled = new Map<string, Handled>();
@@ -68,8 +69,10 @@ export class Tasks {
 
   /** @internal */
   constructor(client: Client, name: string, options: TasksOptions | undefined) {
-    this.name = expectString(name, 'the name of a set of tasks');
+    expectString(name, 'the name of a set of tasks');
     const handle = checked(() => client.native.tasks(name, encodeOptions(options, 'pool'), Pool.handleOf(options?.pool)));
+    super(client, checked(() => client.native.groupOf(handle)));
+    this.name = name;
     this.#set = { client, name, handle };
   }
 

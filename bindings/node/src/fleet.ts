@@ -148,6 +148,11 @@ export class Fleet {
     return { status, isLive, isReady, reasons };
   }
 
+  /** Returns the metrics of all fleets of this process, in the text format of Prometheus. Counts lag by up to 0.5 s. */
+  async metrics(): Promise<string> {
+    return (await this.#client.request<string>((native) => native.metrics())).value;
+  }
+
   /**
    * Stops all runners and listeners. It waits for running handlers, up to their timeouts, and then gives unfinished sends 10 s or
    * the longest `grace` of a runner. The option `grace` limits both; other workers then get the jobs that are still running.

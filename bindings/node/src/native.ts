@@ -20,6 +20,7 @@ export interface NativeClient {
   close(options: string): Token;
   ready(options: string): Token;
   health(): Token;
+  metrics(): Token;
   topic(name: string, options: string): Destination;
   stream(key: string, options: string): Destination;
   channel(name: string, options: string): Destination;
@@ -72,10 +73,16 @@ export interface NativeBrokers {
   close(): void;
 }
 
+export interface NativeMetricsServer {
+  onShutdown(): void;
+  close(): void;
+}
+
 interface Addon {
   Client: new (options: string, env: Record<string, string>) => NativeClient;
   Listener: new () => NativeListener;
   Brokers: new (count: number) => NativeBrokers;
+  MetricsServer: new (address: string) => NativeMetricsServer;
   delayMs(options: string): number | null;
   isTraceparent(text: string): boolean;
   uniqueId(name: string): string;

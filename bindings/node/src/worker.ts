@@ -5,12 +5,17 @@ import { constants } from 'node:os';
 import type { Client } from './client';
 import { invalid } from './errors';
 import type { Adapter } from './handlers';
-import { checked, type Token } from './native';
-import { describe } from './options';
+import { addon, checked, type NativeMetricsServer, type Token } from './native';
+import { describe, expectOptions, expectString, type Optional } from './options';
 
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 /** npm and similar launchers forward a Ctrl-C that the terminal has delivered too. Such a copy comes within this time. */
 const REPEAT_MS = 1000;
+
+type SignalOptions = Optional<{
+  /** Serves `/metrics`, `/healthz` and `/readyz` on this `IP:PORT` until the runners have stopped, from a thread of its own. */
+  metrics: string;
+}>;
 
 /** A running consumer, server or scheduler. It keeps the process alive until it stops. */
 export class Runner {
@@ -58,13 +63,21 @@ export class Worker {
   }
 
   /** Like `runUntil`, for SIGTERM or Ctrl-C. A second signal ends the process without waiting for the handlers. */
-  async runUntilSignal(): Promise<void> {
+  async runUntilSignal(options?: SignalOptions): Promise<void> {
+    let server: NativeMetricsServer | undefined;
+    try {
+      server = serveMetrics(options);
+    } catch (error) {
+      await this.stop();
+      throw error;
+    }
     const controller = new AbortController();
     let firstAt: number | undefined;
     let isStopped = false;
     const listener = (signal: NodeJS.Signals): void => {
       firstAt ??= performance.now();
       if (!isStopped && performance.now() - firstAt > REPEAT_MS) process.exit(128 + constants.signals[signal]);
+      server?.onShutdown();
       controller.abort();
     };
     const unlisten = (): void => SIGNALS.forEach((signal) => process.off(signal, listener));
@@ -73,6 +86,7 @@ export class Worker {
       await this.runUntil(controller.signal);
     } finally {
       isStopped = true;
+      server?.close();
       if (firstAt === undefined) unlisten();
       else setTimeout(unlisten, REPEAT_MS).unref();
     }
@@ -96,4 +110,11 @@ export class Worker {
   stop(): Promise<void> {
     return Runner.stopAll(this.#runners);
   }
+}
+
+function serveMetrics(options: SignalOptions | undefined): NativeMetricsServer | undefined {
+  const { metrics, ...others } = expectOptions(options);
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined) throw invalid(`unknown option ${JSON.stringify(unknown)}; the only option of runUntilSignal is metrics`);
+  return metrics === undefined ? undefined : checked(() => new addon.MetricsServer(expectString(metrics, 'the option metrics')));
 }

@@ -1,5 +1,6 @@
 // The connection to the bridge: promises for its requests, and the life of its thread.
 
+import { type Credentials, logIn } from './credentials';
 import { type Failure, type Purpose, toError } from './errors';
 import { type Event, Kind, NO_BODY, takeEvents } from './events';
 import { openClients } from './exit';
@@ -27,13 +28,15 @@ export class Client {
   readonly native: NativeClient;
   readonly handlers: Handlers;
   readonly outbound: Outbound;
+  readonly #credentials: Credentials | undefined;
   readonly #observers: readonly Observer[];
   readonly #pending = new Map<Token, Pending>();
   /** Keeps the process alive while a request is pending. */
   readonly #wake;
   #isFlushDue = false;
 
-  constructor(options: string, env: Record<string, string>, readonly log: Log, readonly hooks: Hooks) {
+  constructor(options: string, env: Record<string, string>, readonly log: Log, readonly hooks: Hooks, credentials?: Credentials) {
+    this.#credentials = credentials;
     this.native = checked(() => new addon.Client(options, env));
     this.handlers = new Handlers(this.native, () => this.#flushSoon());
     this.outbound = new Outbound(hooks.aroundSend, log);
@@ -120,6 +123,8 @@ export class Client {
         return this.log.report(event.value as Diagnostic);
       case Kind.Outcomes:
         return this.#observers.forEach((observer) => (event.value as OutcomeFields[]).forEach((it) => observer.report(it)));
+      case Kind.Credentials:
+        return void (this.isClosed || logIn(this.native, this.#credentials!, event));
       case Kind.Item:
         return void this.#pending.get(event.token)?.items?.push(event);
       default:

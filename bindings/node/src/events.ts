@@ -2,7 +2,7 @@
 
 import type { NativeClient, Token } from './native';
 
-export const enum Kind { Resolved, Rejected, Handle, Interrupt, Log, Item, Outcomes }
+export const enum Kind { Resolved, Rejected, Handle, Interrupt, Log, Item, Outcomes, Credentials }
 
 export interface Event<Value = unknown> {
   readonly kind: Kind;

@@ -3,12 +3,15 @@
 import { Broadcast, type BroadcastOptions } from './broadcast';
 import { Client } from './client';
 import { Codec } from './codec';
+import type { Credentials } from './credentials';
 import { invalid } from './errors';
 import { Pool } from './group';
 import { type Diagnostic, Log, type Logger } from './log';
 import { type Middleware, readHooks } from './middleware';
 import { checked, type Destination } from './native';
-import { type Duration, encodeOptions, expectString, isRecord, type Optional, signalOf, type WaitOptions } from './options';
+import {
+  type Duration, encodeOptions, expectFunction, expectString, isRecord, type Optional, signalOf, type WaitOptions,
+} from './options';
 import { Service, type ServiceOptions } from './service';
 import { Tasks, type TasksOptions } from './tasks';
 import { Stream, type StreamOptions, Topic, type TopicOptions } from './topic';
@@ -45,6 +48,11 @@ export type ConnectOptions = Optional<{
    * or else `HOST`.
    */
   passwordFile: string;
+  /**
+   * Returns `{ user, password }` for a broker's `host:port`, or a promise of that within 15 s. It is called before the first
+   * connection, every minute and after a refusal, but not for a URL with a login. It excludes `password` and `passwordFile`.
+   */
+  credentials: Credentials;
   /** A prefix for every key (FLOTA_NAMESPACE). */
   namespace: string;
   /** TLS for every broker (FLOTA_TLS and FLOTA_TLS_*). A `rediss://` URL always uses TLS. */
@@ -99,9 +107,12 @@ export class Fleet {
 
   /** @internal */
   constructor(options: ConnectOptions, env: Record<string, string>) {
-    const hooks = readHooks(options.middleware);
-    const json = encodeOptions({ ...options, middleware: hooks.onOutcome.length > 0 || undefined }, 'logger');
-    this.#client = new Client(json, env, new Log(options.logger), hooks);
+    const { logger, middleware, credentials } = options;
+    if (credentials !== undefined) expectFunction(credentials, 'the option credentials');
+    const hooks = readHooks(middleware);
+    // The bridge only needs to know which events to send.
+    const flags = { middleware: hooks.onOutcome.length > 0, credentials: credentials && true };
+    this.#client = new Client(encodeOptions({ ...options, ...flags }, 'logger'), env, new Log(logger), hooks, credentials);
   }
 
   /** Returns a set of named tasks, which is stored as the topic `name`. Declare all handlers of a set on one such object. */

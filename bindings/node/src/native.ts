@@ -21,6 +21,8 @@ export interface NativeClient {
   ready(options: string): Token;
   health(): Token;
   metrics(): Token;
+  logIn(request: Token, json: string): void;
+  refuseLogin(request: Token, reason: string): void;
   topic(name: string, options: string): Destination;
   stream(key: string, options: string): Destination;
   channel(name: string, options: string): Destination;

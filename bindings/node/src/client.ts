@@ -12,6 +12,10 @@ import { Outbound } from './outbound';
 import { Observer, type OutcomeFields } from './outcomes';
 import { listen } from './wake';
 
+/** Each client has a thread, and connections to every broker. */
+const MANY_CLIENTS = 32;
+let hasWarnedOfMany = false;
+
 interface Pending {
   readonly end: (event: Event) => void;
   readonly items: Event[] | undefined;
@@ -42,7 +46,10 @@ export class Client {
     this.outbound = new Outbound(hooks.aroundSend, log);
     this.#observers = hooks.onOutcome.map((hook) => new Observer(hook, log));
     this.#wake = listen(this.native, () => this.#receive());
-    openClients.add(this);
+    if (openClients.add(this).size >= MANY_CLIENTS && !hasWarnedOfMany) {
+      hasWarnedOfMany = true;
+      log.warn('many_clients', `this process has ${MANY_CLIENTS} open clients; call connect() once and share the fleet, or close each`);
+    }
   }
 
   get isClosed(): boolean {

@@ -76,5 +76,7 @@ pub use tasks::{Sent, Task, TaskError, TaskSend, Tasks, TasksRun};
 pub use testing::conformance;
 pub use worker::{Worker, WorkerTask};
 
+#[doc(hidden)]
+pub use crate::machine::consumer::JobOutcome;
 pub use crate::position::{Moment, Position};
 pub use crate::topic::record::TrackedState;

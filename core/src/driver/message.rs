@@ -4,8 +4,10 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Weak;
 use alloc::vec::Vec;
+use core::fmt;
 use core::mem;
 use core::net::SocketAddr;
+use core::panic::AssertUnwindSafe;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
@@ -25,6 +27,7 @@ use crate::command::Command;
 use crate::diagnostic::{Diagnostic, SignatureRefusals};
 use crate::engine::Engine;
 use crate::id::{BrokerId, DeliveryId, ListenerId, SubId};
+use crate::machine::consumer::JobOutcome;
 use crate::op::{Listen, Op, OpError, Outcome, Prefetch, RejectReason, Settled, Verdict};
 use crate::output::{BrokerEvent, Delivery, Gap, PartitionEvent, Warning};
 use crate::send::Refused;
@@ -73,6 +76,8 @@ pub(crate) enum ToDriver {
     TimeLimit(DeliveryId, Duration),
     /// A handler reports its progress, in percent.
     Progress(DeliveryId, u8),
+    /// How long a handler has run, for the outcome of its job.
+    Duration(DeliveryId, Duration),
     /// Answered with `Subscribed` or `Rejected`. Deliveries go to the queue.
     Subscribe { sub: Box<(Source, Option<Controlled>)>, prefetch: Prefetch, queue: Arc<Queue>, ticket: Ticket },
     /// Changes a subscription's prefetch settings.
@@ -108,6 +113,8 @@ pub(crate) enum ToDriver {
     Watch(Watcher),
     /// Like `Watch`, for diagnostics.
     WatchDiagnostics(Watcher<Diagnostic>),
+    /// Passes the outcomes of later subscriptions to this listener.
+    WatchOutcomes(OutcomeListener),
     /// Log a diagnostic and pass it to the watchers.
     Report(Box<Diagnostic>),
     /// The client is degraded for as long as this reason has a strong reference.
@@ -120,6 +127,27 @@ pub(crate) enum ToDriver {
     Inspect(Ticket),
     /// Answered with `Closed` when the engine has stopped.
     Close { grace: Duration, ticket: Ticket },
+}
+
+/// The function of [`Client::on_outcomes`](crate::driver::Client::on_outcomes).
+pub(crate) struct OutcomeListener(AssertUnwindSafe<Box<OutcomesFn>>);
+
+type OutcomesFn = dyn Fn(&[JobOutcome]) + Send + Sync;
+
+impl OutcomeListener {
+    pub(crate) fn new(listener: Box<OutcomesFn>) -> Self {
+        Self(AssertUnwindSafe(listener))
+    }
+
+    pub(crate) fn call(&self, outcomes: &[JobOutcome]) {
+        (self.0.0)(outcomes);
+    }
+}
+
+impl fmt::Debug for OutcomeListener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("OutcomeListener(..)")
+    }
 }
 
 /// A handle's request to the job controls.

@@ -1,11 +1,12 @@
 //! The engine's support for the driver's metrics and spans.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::Engine;
-use crate::id::CallId;
-#[cfg(feature = "metrics")]
-use crate::id::SubId;
+use crate::id::{CallId, DeliveryId, SubId};
+use crate::machine::consumer::JobOutcome;
 #[cfg(feature = "metrics")]
 use crate::session::{Holdings, Tally};
 use crate::topic::Trace;
@@ -14,6 +15,22 @@ impl Engine {
     /// Adds a trace context to a call's request. Call it directly after [`ask`](Self::ask), before polling for output.
     pub(crate) fn set_call_trace(&mut self, call: CallId, trace: Box<Trace>) {
         self.caller.set_trace(call, trace);
+    }
+
+    /// Makes a new topic subscription add to [`outcomes`](Self::outcomes).
+    pub(crate) fn report_outcomes(&mut self, sub: SubId, has_tasks: bool) {
+        self.consumers.report_outcomes(sub, has_tasks);
+    }
+
+    /// Sets the duration in the outcome of a delivery.
+    pub(crate) fn set_duration(&mut self, delivery: DeliveryId, duration: Duration) {
+        self.consumers.set_duration(delivery, duration);
+    }
+
+    /// The outcomes that brokers have confirmed. The caller removes them.
+    #[inline]
+    pub(crate) fn outcomes(&mut self) -> &mut Vec<JobOutcome> {
+        self.consumers.outcomes()
     }
 
     /// Whether a broker is ready and neither full nor draining.

@@ -13,7 +13,7 @@
 //! | wait at little cost | [`quiet`] |
 //! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`suspects`], [`released`], [`bucket`], [`tenants`], [`replies`] |
 //! | deliver messages | [`bodies`], [`deliver`], [`dedupe`], [`order`] |
-//! | settle and clean up | [`outbox`], [`trim`], [`stop`] |
+//! | settle and clean up | [`outbox`], [`outcomes`], [`trim`], [`stop`] |
 
 #![allow(clippy::result_large_err, reason = "a refusal returns the argument, which is rare and costs one move")]
 
@@ -37,6 +37,7 @@ mod job_name;
 mod mismatch;
 mod order;
 mod outbox;
+mod outcomes;
 mod prefetch;
 mod quiet;
 mod reader;
@@ -57,11 +58,14 @@ mod watch;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use agenda::Task;
 pub(crate) use job_name::JobName;
 use order::{Location, OrderingQueues, QueueId, Redelivery};
+pub use outcomes::JobOutcome;
+use outcomes::{Draft, Outcomes};
 use prefetch::Prefetcher;
 use readers::Readers;
 pub(crate) use tenants::Tenancy;
@@ -91,6 +95,8 @@ pub(crate) struct Consumers {
     /// `service.incarnation`: the prefix of consumer names, which is unique to this process.
     name: Arc<str>,
     subscriptions: u64,
+    /// The confirmed outcomes that the driver has not taken.
+    outcomes: Vec<JobOutcome>,
 }
 
 /// One subscription.
@@ -143,6 +149,7 @@ struct Consumer {
     dedupe: Option<dedupe::Dedupe>,
     unreadable_body_warnings: WarningLimit<60>,
     tally: Tally,
+    outcomes: Outcomes,
 }
 
 #[derive(Debug)]
@@ -186,6 +193,7 @@ struct Held {
     /// The message's ordering queue, if it has one.
     queue: Option<QueueId>,
     location: Location,
+    outcome: Draft,
 }
 
 /// Whether a delivery uses an attempt.
@@ -230,7 +238,7 @@ impl Consumers {
 
     pub(crate) fn new(seed: Seed, name: Arc<str>) -> Self {
         let (subs, jitter) = (Subscriptions::part(Self::PART), Rng::new(seed, Purpose::Jitter));
-        Self { subs, untried: BTreeSet::new(), jitter, name, subscriptions: 0 }
+        Self { subs, untried: BTreeSet::new(), jitter, name, subscriptions: 0, outcomes: Vec::new() }
     }
 
     pub(crate) fn subscribe(
@@ -321,7 +329,7 @@ impl Consumers {
         let (sub, reader) = self.subs.deliveries().get(id).map(|held| (held.sub, held.reader)).ok_or(Stale)?;
         let (consumer, deliveries) = self.subs.split_mut(sub).ok_or(Stale)?;
         consumer.expire_leases(reader, deliveries, cx);
-        let held = deliveries.remove(id).ok_or(Stale)?;
+        let mut held = deliveries.remove(id).ok_or(Stale)?;
         let queue = held.queue;
         let verdict = match verdict {
             Verdict::Retry { reason, after: None } => {
@@ -339,10 +347,13 @@ impl Consumers {
             consumer.retry_in_queue(id, held, &verdict, confirm, deliveries, cx);
         } else {
             let started = held.charge != Charge::Snoozed;
+            if redelivery == Redelivery::ByNextOwner {
+                consumer.outcomes.confirm(held.outcome.conclude(held.attempt, &verdict, false));
+            }
             let verdict = if redelivery == Redelivery::ViaBroker { verdict } else { Verdict::Release { started } };
             consumer.unlock_if_dead(id, &held, &verdict);
             consumer.note_verdict(id, &verdict);
-            consumer.settle(id, &held, verdict, confirm, cx);
+            consumer.settle(id, &mut held, verdict, confirm, cx);
             if queue.is_some() {
                 consumer.advance_queue(queue, deliveries, cx);
             }
@@ -499,6 +510,7 @@ impl Consumers {
         let Some((consumer, deliveries)) = self.subs.split_mut(sub) else { return };
         consumer.renew(deliveries, cx);
         consumer.renew_dedupe_locks();
+        consumer.readers.iter_mut().for_each(|reader| reader.outbox.prune_outcomes());
         let period =
             if cx.mutant(Mutant::RenewSpins) { Duration::from_millis(1) } else { consumer.spec.claim_idle / 3 };
         cx.timers.arm(consumer.timers.renew, cx.now.mono + period);
@@ -542,6 +554,7 @@ impl Consumers {
                 consumer.drive_leases(deliveries, cx);
                 consumer.flush_dedupe(!self.untried.is_empty(), deliveries, cx);
                 consumer.flush(deliveries, cx);
+                consumer.outcomes.move_to(&mut self.outcomes);
                 if consumer.holder.is_this() {
                     self.update_holder(sub, cx);
                 }
@@ -624,6 +637,7 @@ impl Consumer {
             dedupe,
             unreadable_body_warnings: WarningLimit::default(),
             tally: Tally::default(),
+            outcomes: Outcomes::default(),
         }
     }
 

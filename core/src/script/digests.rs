@@ -7,7 +7,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "b6fa0f9ca844287ae2c38983ead849e73c1abeb9", // CallRecover
     "3dd098331d2a09c7f68f972d6e85f32aad01d75f", // CallTake
     "4da108c3bd8bb09399ca49208f2a37a7417edfe6", // Cancel
-    "86011ff6ec084ab71b30411de97dd3536defaaec", // Claim
+    "ba92a54aa5b2c43884f316be5f572f2253ff79da", // Claim
     "0a16627dea851e822332eec4bcc83255c0da7836", // Dead
     "659ba0a6c086fd5dae6143511a85433274f81cd9", // Due
     "8d113ec776a767d281b3a8d2304610b9eb81e48d", // Ensure

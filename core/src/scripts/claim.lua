@@ -7,7 +7,7 @@
 -- deliveries that lib/last_attempt.lua selects. With 'tasks', the limit applies to the entry's own deliveries alone.
 -- A consumer that tracks jobs adds 'track LIFETIME CEILING', as for track.lua.
 -- Reply: {cursor, {{id, deliveries, fields}...}, {dead-lettered ids}, {trimmed ids}}, or {'fenced'}. If 'details' is
--- among the ids, {{message id or '', attempts} for each dead letter} follows, and 1 if a suspect was left.
+-- among the ids, {{message id or '', attempts, task if any} for each dead letter} follows, and 1 if a suspect was left.
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[3], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
 local g, me, from, page = ARGV[1], ARGV[2], ARGV[5], tonumber(ARGV[8])
 local hand = {}
@@ -52,9 +52,10 @@ for i, p in ipairs(list) do
     local f = escape_foreign(KEYS[1], e and e[2]) or {}
     for k = 1, e and #e[2] or 0 do bytes = bytes + #e[2][k] + 32 end
     local before = 0 -- deliveries of the message before this entry was made
-    local name
+    local name, task
     for k = 1, #f, 2 do
-      if f[k] == 'attempt' then before = (tonumber(f[k + 1]) or 1) - 1 elseif f[k] == 'id' then name = name or f[k + 1] end
+      if f[k] == 'attempt' then before = (tonumber(f[k + 1]) or 1) - 1 elseif f[k] == 'id' then name = name or f[k + 1]
+      elseif f[k] == 'h:flota-task' then task = task or f[k + 1] end
     end
     local had = p[2] == me and n - 1 or n -- one's own that is not in hand did not arrive the last time
     if not e then redis.call('XACK', KEYS[1], g, id); lost[#lost + 1] = id
@@ -63,7 +64,7 @@ for i, p in ipairs(list) do
       redis.pcall('XDEL', KEYS[2], '0-0') -- memory pressure refuses only a first write: this one moves
       if type(redis.pcall('XADD', KEYS[2], '*', unpack(stamp(d)))) == 'string' then redis.call('XACK', KEYS[1], g, id); dead[#dead + 1] = id
         record_death(e, had + before)
-        deaths[#deaths + 1] = { name or '', had + before }
+        deaths[#deaths + 1] = { name or '', had + before, task }
       elseif ordered then cursor = id; break end -- refused: it stays pending, and nothing may pass it
     elseif had >= tonumber(ARGV[10]) and room == 0 then
       has_left = 1

@@ -1,5 +1,6 @@
 //! Delivers diagnostics to `tracing` and to the client's streams, and reports the client's health.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,9 +13,10 @@ use futures_core::Stream;
 
 use super::{Client, Stopped};
 use crate::diagnostic::{Diagnostic, Level, SignatureRefusals};
-use crate::driver::message::{Completion, Events, FleetEvent, ToDriver, Watcher};
+use crate::driver::message::{Completion, Events, FleetEvent, OutcomeListener, ToDriver, Watcher};
 use crate::driver::reports::{Health, HealthStatus};
 use crate::engine::{Engine, Obstacles};
+use crate::machine::consumer::JobOutcome;
 use crate::options::Options;
 use crate::output::Warning;
 use crate::sync::Arc;
@@ -41,6 +43,13 @@ impl Client {
         // A stopped driver drops the watcher, which ends the stream.
         let _ = self.inbox().push(ToDriver::WatchDiagnostics(Watcher::new(&events)));
         Diagnostics(events)
+    }
+
+    /// Makes the driver call `listener` with the outcomes of the topic subscriptions that start after this call. It must not
+    /// block. Only for the Node and Python packages and the simulator.
+    #[doc(hidden)]
+    pub fn on_outcomes(&self, listener: impl Fn(&[JobOutcome]) + Send + Sync + 'static) {
+        let _ = self.inbox().push(ToDriver::WatchOutcomes(OutcomeListener::new(Box::new(listener))));
     }
 
     /// The conditions that block sending, reading or announcing now, including those too recent to be reported.

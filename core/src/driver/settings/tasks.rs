@@ -120,6 +120,10 @@ impl Table {
         self.named.is_some()
     }
 
+    pub(in crate::driver) fn names(&self) -> impl Iterator<Item = &str> {
+        self.named.iter().flat_map(BTreeMap::keys).map(|name| &**name)
+    }
+
     pub(in crate::driver) fn charges_postponing(&self) -> bool {
         self.charges_postponing
     }

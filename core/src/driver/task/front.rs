@@ -7,6 +7,7 @@ mod gated;
 mod handler_watch;
 mod isolation;
 mod lingering;
+mod outcomes;
 mod receipts;
 mod subscribers;
 mod success_mark;
@@ -38,7 +39,7 @@ use crate::driver::client::{BrokerInfo, Client, Inspection};
 use crate::driver::controls::Gates;
 use crate::driver::fleet::FleetView;
 use crate::driver::inbox::{Completions, Taken, Ticket};
-use crate::driver::message::{Completion, FleetEvent, ListenerQueue, Mailbox, ToDriver, Watcher};
+use crate::driver::message::{Completion, FleetEvent, ListenerQueue, Mailbox, OutcomeListener, ToDriver, Watcher};
 use crate::driver::reports::{Health, HealthStatus};
 use crate::driver::sockets::Gauge;
 use crate::driver::telemetry::{Metrics, Started};
@@ -84,6 +85,7 @@ pub(super) struct Front {
     watchers: Vec<Watcher>,
     reporter: Reporter,
     metrics: Metrics,
+    outcome_listener: Option<OutcomeListener>,
     completions: Completions<Completion>,
     fleet_changed: bool,
     /// The calls of `send_all` that may have more messages to submit.
@@ -125,6 +127,7 @@ impl Front {
             watchers: Vec::new(),
             reporter: Reporter::new(options),
             metrics: Metrics::new(options.settings().metrics),
+            outcome_listener: None,
             completions: Completions::new(),
             fleet_changed: true,
             batches: Vec::new(),
@@ -197,6 +200,7 @@ impl Front {
                 }
             }
             ToDriver::Progress(delivery, percent) => self.on_progress(engine, delivery, percent, now.mono),
+            ToDriver::Duration(delivery, duration) => engine.set_duration(delivery, duration),
             ToDriver::Subscribe { sub, prefetch, queue, ticket } => {
                 self.subscribe(engine, now, *sub, prefetch, queue, ticket)
             }
@@ -226,6 +230,7 @@ impl Front {
                 self.watchers.push(watcher);
             }
             ToDriver::WatchDiagnostics(watcher) => self.reporter.watch(watcher),
+            ToDriver::WatchOutcomes(listener) => self.outcome_listener = Some(listener),
             ToDriver::Report(diagnostic) => self.report_limited(&diagnostic, now.mono),
             ToDriver::Degraded(reason) => self.degrade(reason),
             ToDriver::AnnounceTo(to) => engine.set_announce_destinations(now, to),

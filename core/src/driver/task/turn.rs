@@ -228,6 +228,7 @@ impl<N: Net> Driver<N> {
             self.drain(now);
             moved = true;
         }
+        self.front.forward_outcomes(&mut self.engine);
         if let Some(flush) = self.front.poll_metrics(&self.engine, now.mono) {
             self.deadline = Some(self.deadline.map_or(flush, |deadline| deadline.min(flush)));
         }

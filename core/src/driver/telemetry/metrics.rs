@@ -17,7 +17,7 @@
 //! - A served request is acknowledged when its reply is queued, including an error reply.
 //! - In `flota_client_brokers`, an announcer counts only its own server, and a replica as `ready`.
 //! - The limit of 500 label values applies to each of these: the `topic` of sends, the pair of `topic` and `group`,
-//!   `service`, and `broker`. Control characters in a name are escaped.
+//!   the pair of `topic` and `task`, `service`, and `broker`. Control characters in a name are escaped.
 //!
 //! # Sampling
 //!
@@ -32,6 +32,7 @@ mod operations;
 mod sampler;
 mod series;
 mod subscription;
+mod tasks;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -45,10 +46,12 @@ use self::operations::Operations;
 pub(crate) use self::operations::Started;
 pub(crate) use self::subscription::{HandlerTimer, Meter};
 use self::subscription::{ListenerSeries, SubscriptionSeries};
+use self::tasks::TaskSeries;
 use crate::call::Ask;
 use crate::driver::source::Source;
 use crate::engine::Engine;
 use crate::id::{ListenerId, SubId};
+use crate::machine::consumer::JobOutcome;
 use crate::op::Op;
 use crate::time::Mono;
 
@@ -67,6 +70,7 @@ struct Recording {
     operations: Operations,
     subscriptions: BTreeMap<SubId, SubscriptionSeries>,
     listeners: BTreeMap<ListenerId, ListenerSeries>,
+    tasks: TaskSeries,
     brokers: Brokers,
     /// The engine's count of replies at the last poll. A reply may confirm settlements without an event.
     replies: u64,
@@ -83,6 +87,7 @@ impl Metrics {
                 operations: Operations::default(),
                 subscriptions: BTreeMap::new(),
                 listeners: BTreeMap::new(),
+                tasks: TaskSeries::default(),
                 brokers: Brokers::new(),
                 replies: 0,
                 needs_flush: true,
@@ -119,6 +124,17 @@ impl Metrics {
     pub(crate) fn subscribed(&mut self, engine: &mut Engine, sub: SubId, source: &Source, meter: &Meter) {
         if let Some(recording) = &mut self.0 {
             recording.subscriptions.insert(sub, SubscriptionSeries::new(source, engine.start_tally(sub), meter));
+        }
+    }
+
+    /// Registers the series of a set's tasks. Returns whether their outcomes will be counted.
+    pub(crate) fn expect_tasks<'a>(&mut self, topic: &str, names: impl Iterator<Item = &'a str>) -> bool {
+        self.0.as_mut().map(|recording| names.for_each(|name| recording.tasks.declare(topic, name))).is_some()
+    }
+
+    pub(crate) fn count_outcomes(&mut self, outcomes: &[JobOutcome]) {
+        if let Some(recording) = &mut self.0 {
+            outcomes.iter().filter(|outcome| outcome.is_of_tasks()).for_each(|outcome| recording.tasks.count(outcome));
         }
     }
 

@@ -4,6 +4,7 @@ use crate::call::Ask;
 use crate::driver::source::Source;
 use crate::engine::Engine;
 use crate::id::{ListenerId, SubId};
+use crate::machine::consumer::JobOutcome;
 use crate::op::Op;
 use crate::time::Mono;
 
@@ -33,6 +34,12 @@ impl Metrics {
     pub(crate) fn finish(&mut self, _: Started, _: bool, _: Mono) {}
 
     pub(crate) fn subscribed(&mut self, _: &mut Engine, _: SubId, _: &Source, _: &Meter) {}
+
+    pub(crate) fn expect_tasks<'a>(&mut self, _: &str, _: impl Iterator<Item = &'a str>) -> bool {
+        false
+    }
+
+    pub(crate) fn count_outcomes(&mut self, _: &[JobOutcome]) {}
 
     pub(crate) fn unsubscribed(&mut self, _: SubId) {}
 

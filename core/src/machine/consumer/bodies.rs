@@ -86,7 +86,7 @@ impl Consumer {
     /// Dead-letters a message that has just been fetched, in place of delivering it.
     #[cold]
     pub(super) fn reject_unreadable(&mut self, id: DeliveryId, why: String, all: &mut Deliveries, cx: &mut Cx<'_>) {
-        let Some(held) = all.remove(id) else { return };
+        let Some(mut held) = all.remove(id) else { return };
         if self.unreadable_body_warnings.admit(cx.now.mono) {
             let (topic, group) = (self.spec.topic.name(), &self.spec.group);
             let message = format!("group {group} of {topic} dead-letters entry {}: {why}", held.entry);
@@ -94,7 +94,7 @@ impl Consumer {
             let remedy = "correct the cause, then replay the dead letters";
             cx.report(Diagnostic::warning("body_unreadable", message).with_broker(broker).with_remedy(remedy));
         }
-        self.settle(id, &held, Verdict::Reject { reason: why.into() }, false, cx);
+        self.settle(id, &mut held, Verdict::Reject { reason: why.into() }, false, cx);
     }
 }
 

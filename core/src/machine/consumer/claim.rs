@@ -22,6 +22,7 @@ use crate::effect::{Cx, TopicTag};
 use crate::key;
 use crate::mutant::Mutant;
 use crate::op::Order;
+use crate::op::Verdict;
 use crate::output::{Event, Warning};
 use crate::reply::{EntriesBuilder, ErrorClass, Reply, StreamId, View};
 use crate::script::Script;
@@ -497,12 +498,15 @@ impl Consumer {
         self.resume_suspects(cx);
     }
 
-    fn report_deaths(&self, entries: View<'_>, details: Option<&View<'_>>, cx: &mut Cx<'_>) {
+    fn report_deaths(&mut self, entries: View<'_>, details: Option<&View<'_>>, cx: &mut Cx<'_>) {
         let details = details.and_then(|details| details.items()).into_iter().flatten();
         let warning = |(entry, details): (View<'_>, View<'_>)| {
             let mut parts = details.items()?;
-            let name = JobName::new(parts.next()?.as_bytes(), StreamId::parse(entry.as_bytes()?)?);
+            let id = parts.next()?.as_bytes();
+            let name = JobName::new(id, StreamId::parse(entry.as_bytes()?)?);
             let attempts = u32::try_from(parts.next()?.as_int()?).unwrap_or(u32::MAX);
+            let mut outcome = self.outcomes.draft_of(id, parts.next().and_then(|task| task.as_bytes()));
+            self.outcomes.confirm(outcome.conclude(attempts, &Verdict::Reject { reason: "deliveries".into() }, true));
             let reason = "deliveries: its last consumer crashed, or stopped without settling it";
             Some(self.dead_letter_warning(&name, attempts, reason, true))
         };

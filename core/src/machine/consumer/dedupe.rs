@@ -31,6 +31,7 @@ use core::cmp::Reverse;
 use core::time::Duration;
 
 use super::agenda::Task;
+use super::outcomes::{Draft, EXPIRED};
 use super::streams::partition_of;
 use super::{Consumer, Deliveries, Held};
 use crate::command::Arg;
@@ -364,16 +365,20 @@ impl Consumer {
             return;
         }
         // The message may have been released during the lookup.
-        let Some(held) = deliveries.remove(id) else { return };
+        let Some(mut held) = deliveries.remove(id) else { return };
         if self.stop.is_some() {
-            return self.settle(id, &held, Verdict::Release { started: false }, false, cx);
+            return self.settle(id, &mut held, Verdict::Release { started: false }, false, cx);
         }
         cx.stats.duplicates += u64::from(done);
         if expired {
             self.report_expired(1, cx);
+            held.outcome.skip(EXPIRED);
+        } else {
+            // The other copy has the outcome.
+            held.outcome = Draft::default();
         }
         if done || expired || cx.mutant(Mutant::CopyInHandAcked) {
-            return self.settle(id, &held, Verdict::Done, false, cx);
+            return self.settle(id, &mut held, Verdict::Done, false, cx);
         }
         let wait_ms = wait_ms.min(self.longest_wait_ms(&delivery, &held, cx).unwrap_or(u64::MAX));
         self.postpone(id, held, Duration::from_millis(wait_ms), cx);

@@ -4,6 +4,7 @@ use alloc::sync::Arc;
 
 use super::claim;
 use super::exclusive::Ownership;
+use super::outcomes::EXPIRED;
 use super::streams::{is_retry_stream, partition_of};
 use super::{Charge, Consumer, Deliveries, Held, JobName, Location};
 use crate::effect::Cx;
@@ -68,6 +69,11 @@ impl Consumer {
                         && self.tracks_for.is_none()
                         && !cx.mutant(Mutant::ExpiredDelivered) =>
                 {
+                    let mut outcome = self.outcomes.draft(&batch, index);
+                    outcome.skip(EXPIRED);
+                    let before = if is_retry_stream(stream) { delivered_before(&batch, index) } else { 0 };
+                    let attempt = batch.deliveries(index).max(1).saturating_add(before);
+                    reader.outbox.outcomes.insert(stream, entry, outcome.conclude(attempt, &Verdict::Done, false));
                     reader.outbox.ack(stream, entry);
                     expired += 1;
                 }
@@ -144,6 +150,7 @@ impl Consumer {
             fenced: false,
             queue,
             location: Location::Delivered,
+            outcome: self.outcomes.draft(batch, index),
         });
         let index = (index + usize::from(cx.mutant(Mutant::BatchIndex))) % batch.len();
         let index = u32::try_from(index).unwrap_or(u32::MAX);
@@ -175,8 +182,8 @@ impl Consumer {
         if let Some(held) = deliveries.get_mut(id) {
             held.attempt -= 1;
         }
-        let Some(held) = self.tracks_for.is_none().then(|| deliveries.remove(id)).flatten() else { return false };
-        self.settle(id, &held, Verdict::Reject { reason: "deliveries".into() }, false, cx);
+        let Some(mut held) = self.tracks_for.is_none().then(|| deliveries.remove(id)).flatten() else { return false };
+        self.settle(id, &mut held, Verdict::Reject { reason: "deliveries".into() }, false, cx);
         true
     }
 }

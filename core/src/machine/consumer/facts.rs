@@ -1,10 +1,12 @@
 //! Facts about subscriptions and deliveries, for the driver's job controls.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::outcomes::{CANCELLED, EXPIRED, Outcomes};
 use super::reader::Reader;
-use super::{Consumers, JobName};
+use super::{Consumers, JobName, JobOutcome};
 use crate::command::{By, Command};
 use crate::effect::Cx;
 use crate::id::{DeliveryId, SubId};
@@ -99,6 +101,23 @@ impl Consumers {
             consumer.dedupe.iter_mut().for_each(|dedupe| dedupe.unlock(delivery));
             consumer.tally.add(Counted::Cancelled, is_cancelled.into());
         }
+        if let Some(held) = self.subs.deliveries_mut().get_mut(delivery) {
+            held.outcome.skip(if is_cancelled { CANCELLED } else { EXPIRED });
+        }
+    }
+
+    pub(crate) fn report_outcomes(&mut self, sub: SubId, has_tasks: bool) {
+        if let Some(consumer) = self.subs.get_mut(sub) {
+            consumer.outcomes = Outcomes::enabled(consumer.spec.topic.name(), &consumer.spec.group, has_tasks);
+        }
+    }
+
+    pub(crate) fn set_duration(&mut self, delivery: DeliveryId, duration: Duration) {
+        self.subs.deliveries_mut().get_mut(delivery).into_iter().for_each(|held| held.outcome.set_duration(duration));
+    }
+
+    pub(crate) fn outcomes(&mut self) -> &mut Vec<JobOutcome> {
+        &mut self.outcomes
     }
 
     pub(crate) fn report_expired(&self, sub: SubId, count: u32, cx: &mut Cx<'_>) {

@@ -12,6 +12,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use super::exclusive::Ownership;
+use super::outcomes::EXPIRED;
 use super::streams::partition_of;
 use super::{Charge, Consumer, Deliveries, Held, Task, Tenancy};
 use crate::command::{Arg, Eval};
@@ -244,9 +245,10 @@ impl Consumer {
         if !self.expired_meanwhile(delivery, deliveries, cx) {
             return false;
         }
-        let Some(held) = deliveries.remove(id) else { return false };
+        let Some(mut held) = deliveries.remove(id) else { return false };
+        held.outcome.skip(EXPIRED);
         self.note_verdict(id, &Verdict::Done);
-        self.settle(id, &held, Verdict::Done, false, cx);
+        self.settle(id, &mut held, Verdict::Done, false, cx);
         self.report_expired(1, cx);
         true
     }
@@ -269,7 +271,7 @@ impl Consumer {
             // A waiting retry already has the count of its next delivery.
             let verdict = Verdict::Release { started: false };
             self.note_verdict(id, &verdict);
-            self.settle(id, &held, verdict, false, cx);
+            self.settle(id, &mut held, verdict, false, cx);
             if was_retrying {
                 self.advance_queue(held.queue, deliveries, cx);
             }
@@ -302,7 +304,7 @@ impl Consumer {
     pub(super) fn retry_in_queue(
         &mut self,
         id: DeliveryId,
-        held: Held,
+        mut held: Held,
         verdict: &Verdict,
         confirm: bool,
         deliveries: &mut Deliveries,
@@ -325,6 +327,7 @@ impl Consumer {
             self.suspects = self.suspects.saturating_sub(1);
             self.resume_suspects(cx);
         }
+        self.outcomes.confirm(held.outcome.conclude_attempt(held.attempt, verdict));
         // While the message waits, `started` means that the last delivery counts as an attempt.
         let again = deliveries.insert(Held {
             deliveries: count,

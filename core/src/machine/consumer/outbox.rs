@@ -20,6 +20,7 @@ use self::dead_letter::DeadLetter;
 use self::put_back::PutBacks;
 use self::release::Releases;
 use self::retry::Retry;
+use super::outcomes::Unconfirmed;
 use super::stop::Membership;
 use super::{Charge, Consumer, Held};
 use crate::effect::Cx;
@@ -48,6 +49,7 @@ pub(super) struct Outbox {
     /// Deliveries whose verdicts were dropped with a lost partition, and which await [`Settled::Fenced`].
     fenced: Vec<DeliveryId>,
     ignored: Ignored,
+    pub(super) outcomes: Unconfirmed,
 }
 
 impl Outbox {
@@ -121,6 +123,7 @@ impl Outbox {
         self.dead_letters.append(&mut other.dead_letters);
         self.releases.append(&mut other.releases);
         self.put_backs.append(&mut other.put_backs);
+        self.outcomes.append(&mut other.outcomes);
     }
 
     /// Drops the queued settlements of a lost partition, and makes sure that those already sent are not sent again.
@@ -139,6 +142,13 @@ impl Outbox {
         self.releases.audit(sub)
     }
 
+    /// Drops the outcomes of settlements that were refused or fenced, or whose partition was lost.
+    pub(super) fn prune_outcomes(&mut self) {
+        let mut outcomes = core::mem::take(&mut self.outcomes);
+        outcomes.prune(|stream| self.unsettled(stream));
+        self.outcomes = outcomes;
+    }
+
     fn requeue_sent(&mut self) {
         self.acks.requeue_sent(&mut self.fenced);
         self.retries.requeue_sent(&mut self.fenced);
@@ -152,11 +162,11 @@ impl Consumer {
     /// Schedules a retry for a duplicate whose other copy is in flight. It uses no attempt.
     pub(super) fn postpone(&mut self, id: DeliveryId, held: Held, after: Duration, cx: &mut Cx<'_>) {
         let verdict = Verdict::Retry { reason: "".into(), after: Some(after) };
-        self.settle(id, &Held { charge: Charge::Snoozed, ..held }, verdict, false, cx);
+        self.settle(id, &mut Held { charge: Charge::Snoozed, ..held }, verdict, false, cx);
     }
 
     /// Frees a message's credit and queues its settlement. If `confirm` is set, [`Event::Settled`] follows.
-    pub(super) fn settle(&mut self, id: DeliveryId, held: &Held, verdict: Verdict, confirm: bool, cx: &mut Cx<'_>) {
+    pub(super) fn settle(&mut self, id: DeliveryId, held: &mut Held, verdict: Verdict, confirm: bool, cx: &mut Cx<'_>) {
         self.credit.on_settled_saturating(1 + u32::from(cx.mutant(Mutant::CreditFreedTwice)));
         self.prefetch.on_settled(held.bytes, cx.now.mono);
         if held.suspect {
@@ -190,6 +200,7 @@ impl Consumer {
             verdict => verdict,
         };
         let outbox = &mut reader.outbox;
+        outbox.outcomes.insert(stream, entry, held.outcome.conclude(held.attempt, &verdict, is_last));
         match verdict {
             Verdict::Done | Verdict::Answer(_) => match confirm {
                 Some(delivery) => outbox.acks.push_awaited(stream, entry, delivery),
@@ -255,6 +266,10 @@ impl Consumer {
             (None, Some(reader)) => reader.outbox.ignored.add((result == Settled::Fenced).into()),
             (None, None) => {}
         }
+    }
+
+    fn confirm_outcome(&mut self, at: u32, stream: u16, entry: StreamId) {
+        self.outcomes.confirm(self.readers.get_mut(at).and_then(|reader| reader.outbox.outcomes.remove(stream, entry)));
     }
 
     fn report_fenced(&mut self, at: u32, cx: &mut Cx<'_>) {

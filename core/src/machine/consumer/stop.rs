@@ -82,6 +82,7 @@ impl Consumers {
     /// Removes an ended subscription.
     pub(crate) fn remove(&mut self, sub: SubId, cx: &mut Cx<'_>) {
         let Some(mut consumer) = self.subs.remove_with_deliveries(sub) else { return };
+        consumer.outcomes.move_to(&mut self.outcomes);
         if consumer.holder.is_this() {
             self.free_holder(cx);
         }
@@ -126,10 +127,10 @@ impl Consumer {
         self.stop = Some(Stop::Closing);
         cx.timers.arm(self.timers.stop, cx.now.mono + FLUSH_TIMEOUT);
         for id in deliveries_of(deliveries, self.id) {
-            if let Some(held) = deliveries.remove(id) {
+            if let Some(mut held) = deliveries.remove(id) {
                 let verdict = Verdict::Release { started: held.charge == Charge::Always };
                 self.note_verdict(id, &verdict);
-                self.settle(id, &held, verdict, false, cx);
+                self.settle(id, &mut held, verdict, false, cx);
             }
         }
     }

@@ -126,7 +126,9 @@ impl Group {
         group.run_plan()
     }
 
-    pub(in crate::driver) fn names(&self) -> (&Topic, &str) {
+    /// The topic, and the group's name. Public only for the Node and Python packages.
+    #[doc(hidden)]
+    pub fn names(&self) -> (&Topic, &str) {
         (&self.topic, &self.name)
     }
 }

@@ -3,6 +3,7 @@
 use alloc::format;
 use core::future::poll_fn;
 use core::task::Poll;
+use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -20,6 +21,12 @@ impl Job {
     pub fn progress(&self, percent: u8) {
         // If the driver has stopped, other consumers get the message.
         let _ = self.origin.inbox.push(ToDriver::Progress(self.delivery.delivery, percent.min(100)));
+    }
+
+    /// Sets the duration in the job's outcome. Only for the Node and Python packages, which know when a handler has begun.
+    #[doc(hidden)]
+    pub fn set_duration(&self, duration: Duration) {
+        let _ = self.origin.inbox.push(ToDriver::Duration(self.delivery.delivery, duration));
     }
 
     /// Sets the result that the job's [status](crate::driver::Group::status) has once the job is done. It has no effect

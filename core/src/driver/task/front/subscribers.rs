@@ -113,6 +113,9 @@ impl Front {
         let (name, handler_timeout) = (source.describe(), source.handler_timeout());
         self.handlers.add(id, &name, &queue, handler_timeout);
         let tasks = controls.as_ref().and_then(|controls| controls.settings.tasks.clone());
+        if let Source::Topic(sub) = &source {
+            self.ask_for_outcomes(engine, id, sub.topic.name(), tasks.as_deref());
+        }
         if let (Some(controls), Source::Topic(sub)) = (controls, &source) {
             self.gates(engine, now.mono).add(engine, (id, sub.clone()), controls, (Arc::clone(&queue), prefetch));
         }

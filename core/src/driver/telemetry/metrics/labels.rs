@@ -1,13 +1,14 @@
 //! Label values, with a limit for the whole process. A recorder never forgets a series, so a value keeps its place.
 
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString};
-use std::sync::{Mutex, PoisonError};
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering::Relaxed;
 
 use metrics::Label;
 
 use crate::config::Endpoint;
+use crate::name::fnv1a;
 use crate::text::label_value;
 
 /// The most distinct values in each of the sets below.
@@ -19,6 +20,8 @@ static PRODUCED_TOPICS: Admitted = Admitted::new();
 static CALLED_SERVICES: Admitted = Admitted::new();
 /// Pairs of topic and group.
 static CONSUMERS: Admitted = Admitted::new();
+/// Pairs of topic and task.
+static TASKS: Admitted = Admitted::new();
 static BROKERS: Admitted = Admitted::new();
 
 /// A topic, channel, list queue or service.
@@ -56,15 +59,15 @@ impl<'a> Destination<'a> {
     /// The label of sends or calls to this destination.
     pub(super) fn sender_label(self) -> Label {
         match self.kind {
-            Kind::Service => Label::new("service", CALLED_SERVICES.admit(self.name.into())),
-            _ => Label::new("topic", PRODUCED_TOPICS.admit(self.topic_value())),
+            Kind::Service => Label::new("service", CALLED_SERVICES.admit(self.name)),
+            _ => Label::new("topic", PRODUCED_TOPICS.admit(&self.topic_value())),
         }
     }
 
     /// The labels of a consumer. Only the consumers of topics have a `group`.
     pub(super) fn consumer_labels(self, group: &str) -> [Label; 2] {
         let topic = self.topic_value();
-        let is_admitted = CONSUMERS.admit(format!("{topic} {group}")) != OVERFLOW;
+        let is_admitted = CONSUMERS.has_room_for(&format!("{topic} {group}"));
         let (topic, group) = if is_admitted { (&*topic, group) } else { (OVERFLOW, OVERFLOW) };
         [Label::new("topic", label_value(topic)), Label::new("group", label_value(group))]
     }
@@ -82,23 +85,36 @@ impl<'a> Destination<'a> {
 }
 
 pub(super) fn broker_label(address: &Endpoint) -> Label {
-    Label::new("broker", BROKERS.admit(address.to_string()))
+    Label::new("broker", BROKERS.admit(&address.to_string()))
 }
 
-/// The first [`LIMIT`] distinct values that the process used.
-struct Admitted(Mutex<BTreeSet<String>>);
+/// The labels of a task, and whether they are its own.
+pub(super) fn task_labels(topic: &str, task: &str) -> ([Label; 2], bool) {
+    let is_admitted = TASKS.has_room_for(&format!("{topic} {task}"));
+    let (topic, task) = if is_admitted { (topic, task) } else { (OVERFLOW, OVERFLOW) };
+    ([Label::new("topic", label_value(topic)), Label::new("task", label_value(task))], is_admitted)
+}
+
+/// The hashes of the first [`LIMIT`] distinct values that the process used, followed by zeros.
+///
+/// It has no lock, which a forked process could find held for ever.
+struct Admitted([AtomicU64; LIMIT]);
 
 impl Admitted {
     const fn new() -> Self {
-        Self(Mutex::new(BTreeSet::new()))
+        Self([const { AtomicU64::new(0) }; LIMIT])
     }
 
     /// Returns `value` with its control characters escaped, or [`OVERFLOW`] if there is no room for it.
-    fn admit(&self, value: String) -> String {
-        let mut values = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if values.len() < LIMIT {
-            values.insert(value.clone());
-        }
-        if values.contains(&value) { label_value(&value) } else { OVERFLOW.into() }
+    fn admit(&self, value: &str) -> String {
+        if self.has_room_for(value) { label_value(value) } else { OVERFLOW.into() }
+    }
+
+    fn has_room_for(&self, value: &str) -> bool {
+        let hash = fnv1a(value.as_bytes()).max(1);
+        self.0.iter().any(|slot| match slot.load(Relaxed) {
+            0 => slot.compare_exchange(0, hash, Relaxed, Relaxed).err().is_none_or(|other| other == hash),
+            other => other == hash,
+        })
     }
 }

@@ -24,6 +24,8 @@ pub(super) const CLAIMED: Metric =
     Metric("flota_messages_claimed_total", "Pending messages taken over, usually from a consumer that stopped.");
 pub(super) const CANCELLED: Metric =
     Metric("flota_messages_cancelled_total", "Cancelled jobs that a tracking consumer skipped or stopped.");
+pub(super) const TASK_OUTCOMES: Metric =
+    Metric("flota_task_outcomes_total", "Attempts of tasks, by the state in which they have left the task.");
 pub(super) const CALLS_SUCCEEDED: Metric =
     Metric("flota_client_calls_succeeded_total", "Service calls that returned a reply.");
 pub(super) const CALLS_FAILED: Metric =
@@ -67,6 +69,7 @@ pub(super) fn describe_all() {
         DEAD_LETTERED,
         CLAIMED,
         CANCELLED,
+        TASK_OUTCOMES,
         CALLS_SUCCEEDED,
         CALLS_FAILED,
     ];

@@ -238,6 +238,9 @@ impl Consumer {
         } else {
             // `XACK` does not count an entry again if it is repeated after a lost reply, so count the ids that were sent.
             self.tally.add(Counted::Acknowledged, sent);
+            if !reader.outbox.outcomes.is_empty() {
+                batch.ids.iter().for_each(|id| self.outcomes.confirm(reader.outbox.outcomes.remove(batch.stream, *id)));
+            }
         }
         let acked = count.and_then(|n| u64::try_from(n).ok()).unwrap_or(0).min(sent);
         cx.stats.acked += acked;

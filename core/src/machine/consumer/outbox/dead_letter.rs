@@ -99,6 +99,7 @@ impl Consumer {
                 }
                 _ => {
                     dead += 1;
+                    self.confirm_outcome(at, entry.stream, entry.id);
                     Settled::Ok
                 }
             };

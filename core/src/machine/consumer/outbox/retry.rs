@@ -25,6 +25,7 @@ use super::{Outbox, has_status};
 use crate::command::Arg;
 use crate::effect::{Cx, TopicTag};
 use crate::key;
+use crate::machine::consumer::outcomes::Outcomes;
 use crate::machine::consumer::streams::{is_retry_stream, partition_of};
 use crate::machine::consumer::{Charge, Consumer, Held, Task};
 use crate::mutant::Mutant;
@@ -74,9 +75,12 @@ impl Retry {
 
 impl Outbox {
     /// Confirms the queued retries, which now happen with or without a copy, and releases those whose delay is over.
-    fn retry_in_place(&mut self, cx: &mut Cx<'_>) {
+    fn retry_in_place(&mut self, outcomes: &mut Outcomes, cx: &mut Cx<'_>) {
         for delivery in self.retries.take_unsent_confirmations() {
             cx.event(Event::Settled { delivery, result: Settled::Ok });
+        }
+        if !self.outcomes.is_empty() {
+            self.retries.unsent().for_each(|(stream, id)| outcomes.confirm(self.outcomes.remove(stream, id)));
         }
         let now = cx.now.mono;
         for retry in self.retries.extract_unsent(|retry| retry.due <= now) {
@@ -95,7 +99,7 @@ impl Consumer {
     pub(super) fn send_retries(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.outbox.overdrawn && reader.outbox.retries.is_backing_off() {
-            return reader.outbox.retry_in_place(cx);
+            return reader.outbox.retry_in_place(&mut self.outcomes, cx);
         }
         let Some(stream) = reader.outbox.retries.next_batch() else { return };
         let Some(source) = reader.streams.key(stream).cloned() else { return };
@@ -152,6 +156,7 @@ impl Consumer {
                 Some(due) if due.bytes().all(|b| b.is_ascii_digit()) => {
                     cx.stats.deferred += 1;
                     done += 1;
+                    self.confirm_outcome(at, retry.stream, retry.id);
                     let due = cx.now.mono + Duration::from_millis(retry.detail.delay_ms);
                     self.note_retry_scheduled(at, partition_of(retry.stream), due, cx);
                     Settled::Ok

@@ -205,8 +205,9 @@ impl Engine {
         let (key_prefix, mut timers) = (namespace.as_ref().map(Namespace::prefix), Timers::new());
         let bootstrap =
             options.bootstraps().then(|| Bootstrap::new(&options, key_prefix.as_deref(), seed, &mut timers));
+        let process = options.settings().process.as_ref().map(|name| alloc::format!(".{name}")).unwrap_or_default();
         let config = options.into_config();
-        let service = config.service.as_deref().unwrap_or("flota");
+        let service = &alloc::format!("{}{process}", config.service.as_deref().unwrap_or("flota"));
         let consumer_name: Arc<str> = alloc::format!("{service}.{:016x}", who.0).into();
         let is_strict = config.placement == config::Placement::Strict;
         let one_of_a_key = is_strict && !config.is_mutant(Mutant::StrictPipelined);

@@ -49,6 +49,8 @@ pub struct Options {
 pub(crate) struct Settings {
     pub(crate) stall_after: Duration,
     pub(crate) namespace: Option<alloc::string::String>,
+    /// Follows the service name in the names of connections and consumers.
+    pub(crate) process: Option<alloc::string::String>,
     pub(crate) access: AccessTable,
     /// Whether replicas become ready, so that the doctor can read their settings.
     pub(crate) accepts_replicas: bool,
@@ -76,6 +78,7 @@ impl Options {
         let settings = Settings {
             stall_after: Duration::from_secs(5),
             namespace: None,
+            process: None,
             access: AccessTable::default(),
             accepts_replicas: false,
             announce_port: AnnouncePort::default(),
@@ -109,6 +112,15 @@ impl Options {
     #[cfg(feature = "std")]
     pub fn tracing(mut self, enabled: bool) -> Self {
         self.settings.tracing = enabled;
+        self
+    }
+
+    /// Adds `name` to the service name in the names of connections and consumers, with `-` for each character that they
+    /// cannot have. Only for the Node and Python packages.
+    #[doc(hidden)]
+    pub fn process(mut self, name: &str) -> Self {
+        let is_allowed = |char: char| char.is_ascii_alphanumeric() || "._-".contains(char);
+        self.settings.process = Some(name.chars().map(|char| if is_allowed(char) { char } else { '-' }).collect());
         self
     }
 

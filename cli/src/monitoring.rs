@@ -13,6 +13,7 @@ use axum::Router;
 use axum::http::{StatusCode, header};
 use axum::routing::get;
 use flota_tokio::Client;
+use flota_tokio::probes::{BUCKETS, NOT_FOUND, PROMETHEUS_TEXT, SAMPLE_PERIOD};
 use metrics::{describe_gauge, gauge};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 
@@ -22,13 +23,6 @@ use crate::logs;
 use crate::server::LimitedListener;
 
 const MAX_CONNECTIONS: usize = 64;
-
-/// The upper bounds of the latency histograms, in seconds: from a send on one host to a slow handler.
-const BUCKETS: [f64; 17] =
-    [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0];
-/// How often recorded latencies are moved into their buckets, which frees their memory, and health is sampled.
-const UPKEEP: Duration = Duration::from_secs(1);
-const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 static PROBES: OnceLock<Probes> = OnceLock::new();
 
@@ -106,17 +100,14 @@ fn spawn_server(listener: TcpListener, recorder: PrometheusHandle) -> io::Result
 
 fn router(recorder: PrometheusHandle, probes: &'static Probes) -> Router {
     let metrics = move || async move {
-        let report = probes.report().await;
-        let passes = |probe| u64::from(report.passes(probe));
-        set_gauge("flota_process_live", "Whether /healthz succeeds.", passes(Probe::Liveness));
-        set_gauge("flota_process_ready", "Whether /readyz succeeds.", passes(Probe::Readiness));
+        probes.report().await.gauges().into_iter().for_each(|(name, help, value)| set_gauge(name, help, value));
         ([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], recorder.render())
     };
     Router::new()
         .route("/metrics", get(metrics))
         .route("/healthz", get(move || answer(probes, Probe::Liveness)))
         .route("/readyz", get(move || answer(probes, Probe::Readiness)))
-        .fallback(async || (StatusCode::NOT_FOUND, "not found: use /metrics, /healthz or /readyz\n"))
+        .fallback(async || (StatusCode::NOT_FOUND, NOT_FOUND))
 }
 
 async fn answer(probes: &Probes, probe: Probe) -> (StatusCode, String) {
@@ -126,9 +117,9 @@ async fn answer(probes: &Probes, probe: Probe) -> (StatusCode, String) {
 
 async fn upkeep(recorder: PrometheusHandle, probes: &Probes) {
     loop {
-        tokio::time::sleep(UPKEEP).await;
+        tokio::time::sleep(SAMPLE_PERIOD).await;
+        // Moves the recorded latencies into their buckets, which frees their memory.
         recorder.run_upkeep();
-        // The client times a stuck consumer from the first check that sees it.
         probes.report().await;
     }
 }

@@ -7,6 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
@@ -57,7 +58,8 @@ pub(crate) enum Command {
     Spawn(BoxFuture<'static, ()>),
     /// Not a boxed future, because memory that one thread allocates and another frees is slow.
     Send(Token, Outgoing),
-    Settle(Token, Outcome),
+    /// With the time at which the handler has ended.
+    Settle(Token, Outcome, Instant),
 }
 
 impl Bridge {
@@ -85,6 +87,7 @@ impl Bridge {
             runtime.shutdown_background();
         });
         let handle = handle.map_err(Failure::system)?;
+        shared.process.add_client(&shared);
         let thread = Arc::new(Thread { outbox: Some(outbox).into(), handle: Some(handle).into() });
         Ok(Self { shared, thread, announcer: None })
     }
@@ -128,7 +131,7 @@ impl Bridge {
     /// Reports the end of a handler that has [begun](Self::begin).
     pub fn settle(&self, handler: Token, outcome: Outcome) {
         // After the exit, other workers have the message.
-        let _ = self.stage(Command::Settle(handler, outcome));
+        let _ = self.stage(Command::Settle(handler, outcome, Instant::now()));
     }
 
     /// Ends a request that only waits for a result, or a bulk send. The host must ignore its event, if one still comes.
@@ -148,6 +151,7 @@ impl Bridge {
 
     /// Starts the [`exit`](Self::exit) without waiting, so that several clients can end at the same time.
     pub fn begin_exit(&self) {
+        self.shared.process.remove_client(&self.shared);
         lock(&self.thread.outbox).take().iter_mut().for_each(Outbox::flush);
     }
 
@@ -249,7 +253,7 @@ async fn run_commands(
                 match command {
                     Command::Spawn(task) => running.push(task.left_future()),
                     Command::Send(token, it) => running.push(answer(it.shared(), token, it.send()).right_future()),
-                    Command::Settle(handler, outcome) => shared.handlers.settle(handler, outcome),
+                    Command::Settle(handler, outcome, at) => shared.settle(handler, outcome, at),
                 }
             }
             received = commands.poll_recv(cx);

@@ -6,11 +6,10 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use crate::options::Fields;
-use crate::runners::Role;
+use crate::runners::{DEFAULT_GRACE, Role};
 use crate::shared::Shared;
 use crate::{Bridge, Failure, Token};
 
-const CLOSE_GRACE: Duration = Duration::from_secs(10);
 const EXIT_GRACE: Duration = Duration::from_secs(5);
 /// Covers the 3 s that unconfirmed operations get after the grace period, within the 10 s after which Docker kills a process.
 const EXIT_LIMIT: Duration = Duration::from_secs(9);
@@ -24,7 +23,8 @@ impl Bridge {
     pub fn close(&self, options: &str) -> Result<Token, Failure> {
         let grace = Fields::read(self.shared.dialect, options, |fields| fields.duration("grace"))?;
         let has_deadline = grace.is_some();
-        let grace = grace.unwrap_or_else(|| self.shared.runners.longest_grace().max(CLOSE_GRACE));
+        let grace = grace.unwrap_or_else(|| self.shared.runners.longest_grace());
+        self.shared.process.remove_client(&self.shared);
         self.request(async move |shared| {
             shared.log.take_doubt();
             let unfinished = if has_deadline { 0 } else { end_handlers(&shared).await };
@@ -50,7 +50,7 @@ impl Bridge {
 async fn end_handlers(shared: &Shared) -> u64 {
     let unfinished =
         async || shared.interrupted.load(Ordering::Relaxed) + shared.client.unconfirmed().await.unwrap_or(0);
-    let ticks = timeout(CLOSE_GRACE, shared.runners.end(|_, role| role == Role::Scheduler));
+    let ticks = timeout(DEFAULT_GRACE, shared.runners.end(|_, role| role == Role::Scheduler));
     let consumers = shared.runners.end(|_, role| role == Role::Consumer);
     let before = unfinished().await;
     let _ = tokio::join!(ticks, consumers);

@@ -30,6 +30,10 @@ pub enum Kind {
     Log = 4,
     /// One of the messages that a [listener has asked for](crate::Bridge::read).
     Item = 5,
+    /// Attempts that have ended, each as `[topic, group, task, id, attempt, state, error, duration]`. It has no token.
+    Outcomes = 6,
+    /// The host must [log in](crate::Bridge::log_in) to the broker whose address is the value.
+    Credentials = 7,
 }
 
 #[derive(Default)]
@@ -51,10 +55,24 @@ struct Batch {
     bodies: Vec<u8>,
     json: Vec<u8>,
     losses: Losses,
+    outcomes: usize,
 }
 
 impl Events {
     pub(crate) fn push(&self, kind: Kind, token: Token, value: impl Serialize, body: &[u8]) {
+        self.append(kind, token, value, body, 0);
+    }
+
+    pub(crate) fn push_outcomes(&self, outcomes: Vec<impl Serialize>) {
+        self.append(Kind::Outcomes, Token(0), &outcomes, b"", outcomes.len());
+    }
+
+    /// The number of outcomes that the host has not taken.
+    pub(crate) fn outcomes(&self) -> usize {
+        lock(&self.queue).batches.iter().map(|batch| batch.outcomes).sum()
+    }
+
+    fn append(&self, kind: Kind, token: Token, value: impl Serialize, body: &[u8], outcomes: usize) {
         let Queue { batches, noted, .. } = &mut *lock(&self.queue);
         if batches.is_empty() {
             self.filled.notify_one();
@@ -66,6 +84,7 @@ impl Events {
         batch.json.push(if batch.json.is_empty() { b'[' } else { b',' });
         serde_json::to_writer(&mut batch.json, &(kind as u8, token.0, body.len(), value)).expect("plain values");
         batch.bodies.extend_from_slice(body);
+        batch.outcomes += outcomes;
         if let Some(losses) = noted.take() {
             batch.losses.add(losses);
         }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use flota_tokio::{Job, Stopping, Verdict};
@@ -23,8 +23,10 @@ pub enum Outcome {
     Done(Bytes),
     /// It failed for this reason, and may have chosen the delay of the retry.
     Retry(String, Option<Duration>),
-    /// It refused the message for this reason, or could not decode it.
+    /// It refused the message for this reason.
     Reject(String),
+    /// The host could not decode the body, for this reason.
+    Undecodable(String),
     /// It does not know the task's name or arguments, for this reason.
     Unreadable(String),
     /// It postponed its job.
@@ -44,7 +46,9 @@ impl Outcome {
         match self {
             Self::Done(_) => Verdict::Done,
             Self::Retry(reason, after) => Verdict::Retry { reason: reason.into(), after },
-            Self::Reject(reason) | Self::Unreadable(reason) => Verdict::Reject { reason: reason.into() },
+            Self::Reject(reason) | Self::Undecodable(reason) | Self::Unreadable(reason) => {
+                Verdict::Reject { reason: reason.into() }
+            }
             Self::Release { has_begun } => Verdict::Release { started: has_begun },
             Self::Snooze(_) | Self::Blocked => Verdict::Release { started: false },
         }
@@ -54,6 +58,7 @@ impl Outcome {
 /// Why a worker pauses after [`Outcome::Blocked`]. Without the pause, it would fetch the same message again.
 pub(crate) const BLOCKED: &str = "the process was too busy to start a handler within its timeout";
 
+const STUCK_MARGIN: Duration = Duration::from_secs(5);
 const STOPPED: &str = "the worker has stopped, and the grace period is over";
 
 impl Bridge {
@@ -67,17 +72,18 @@ impl Bridge {
             }
             return false;
         };
-        call.has_begun = self.shared.runners.takes_work(call.runner);
-        if !call.has_begun {
+        call.begun_at = self.shared.runners.takes_work(call.runner).then(Instant::now);
+        if !call.has_begun() {
             call.release();
         }
-        call.has_begun
+        call.has_begun()
     }
 
     /// Sets the progress of a running job. It takes effect without a flush, so also from a handler that never yields.
     pub fn progress(&self, handler: Token, percent: u8) {
-        if let Some(job) = lock(&self.shared.handlers.calls).get(&handler).and_then(|call| call.job.as_ref()) {
-            job.progress(percent);
+        if let Some(call) = lock(&self.shared.handlers.calls).get_mut(&handler) {
+            call.job.iter().for_each(|job| job.progress(percent));
+            call.overdue.iter_mut().for_each(|overdue| overdue.since = Instant::now());
         }
     }
 }
@@ -92,16 +98,27 @@ pub(crate) struct Handlers {
 struct Call {
     runner: Token,
     job: Option<Arc<Job>>,
-    has_begun: bool,
+    begun_at: Option<Instant>,
+    overdue: Option<Overdue>,
     /// The grace period is over, so the end of the process is not this handler's fault.
     is_in_overtime: bool,
     /// Taken by the first outcome.
     outcome: Option<oneshot::Sender<Outcome>>,
 }
 
+/// A handler that has passed its `timeout`, and has neither ended nor reported progress `since`.
+struct Overdue {
+    timeout: Duration,
+    since: Instant,
+}
+
 impl Call {
+    fn has_begun(&self) -> bool {
+        self.begun_at.is_some()
+    }
+
     fn is_waiting(&self) -> bool {
-        !self.has_begun && self.outcome.is_some()
+        !self.has_begun() && self.outcome.is_some()
     }
 
     fn settle(&mut self, outcome: Outcome) {
@@ -115,19 +132,36 @@ impl Call {
     }
 
     fn release(&mut self) {
-        self.settle(Outcome::Release { has_begun: self.has_begun && !self.is_in_overtime });
+        self.settle(Outcome::Release { has_begun: self.has_begun() && !self.is_in_overtime });
+    }
+}
+
+impl Shared {
+    /// Passes on the outcome of a handler that has ended `at` this time.
+    pub(crate) fn settle(&self, handler: Token, outcome: Outcome, at: Instant) {
+        let mut calls = lock(&self.handlers.calls);
+        let Some(call) = calls.get_mut(&handler) else { return };
+        if let Some(begun_at) =
+            call.begun_at.filter(|_| !matches!(outcome, Outcome::Undecodable(_) | Outcome::Unreadable(_)))
+        {
+            self.process.on_attempt_ended();
+            call.job.iter().filter(|_| self.has_outcomes).for_each(|job| job.set_duration(at - begun_at));
+        }
+        call.settle(outcome);
     }
 }
 
 impl Handlers {
-    pub(crate) fn settle(&self, handler: Token, outcome: Outcome) {
-        if let Some(call) = lock(&self.calls).get_mut(&handler) {
-            call.settle(outcome);
-        }
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         lock(&self.calls).is_empty()
+    }
+
+    /// Whether a runner has calls, and each is what the client reports as `consumer_stuck`.
+    pub(crate) fn are_all_stuck(&self, runner: Token, now: Instant) -> bool {
+        let is_stuck = |overdue: &Overdue| now - overdue.since >= overdue.timeout + STUCK_MARGIN;
+        let calls = lock(&self.calls);
+        let mut own = calls.values().filter(|call| call.runner == runner).peekable();
+        own.peek().is_some() && own.all(|call| call.overdue.as_ref().is_some_and(is_stuck))
     }
 
     /// The oldest call of each runner that has not begun.
@@ -179,8 +213,8 @@ impl<'a> Offer<'a> {
         body: &[u8],
     ) -> Self {
         let (token, (sender, outcome)) = (shared.token(), oneshot::channel());
-        lock(&shared.handlers.calls)
-            .insert(token, Call { runner, job, has_begun: false, is_in_overtime: false, outcome: Some(sender) });
+        let call = Call { runner, job, begun_at: None, overdue: None, is_in_overtime: false, outcome: Some(sender) };
+        lock(&shared.handlers.calls).insert(token, call);
         shared.events.push(Kind::Handle, token, (runner.0, details), body);
         Self { shared, token, outcome, is_done: false }
     }
@@ -207,11 +241,14 @@ impl<'a> Offer<'a> {
     fn interrupt(&self, has_timed_out: bool) {
         let mut calls = lock(&self.shared.handlers.calls);
         let Some(call) = calls.get_mut(&self.token) else { return };
-        match (call.has_begun, call.job.as_ref().is_some_and(|job| job.is_cancelled())) {
+        match (call.has_begun(), call.job.as_ref().is_some_and(|job| job.is_cancelled())) {
             (false, false) if has_timed_out => call.settle(Outcome::Blocked),
             (false, _) => call.release(),
             (true, true) => self.signal("cancelled", "the job was cancelled, or has lost its permit"),
-            (true, false) if has_timed_out => self.signal("handler_timeout", "the handler has timed out"),
+            (true, false) if has_timed_out => {
+                call.overdue = call.begun_at.map(|at| Overdue { timeout: at.elapsed(), since: Instant::now() });
+                self.signal("handler_timeout", "the handler has timed out");
+            }
             (true, false) => {
                 call.is_in_overtime = true;
                 self.signal("stopped", STOPPED);
@@ -228,7 +265,7 @@ impl<'a> Offer<'a> {
 impl Drop for Offer<'_> {
     fn drop(&mut self) {
         let Some(call) = lock(&self.shared.handlers.calls).remove(&self.token) else { return };
-        let is_running = call.has_begun && call.outcome.is_some();
+        let is_running = call.has_begun() && call.outcome.is_some();
         if is_running && self.shared.runners.is_running_scheduler(call.runner) {
             return self.signal("handler_timeout", "the handler has timed out");
         }

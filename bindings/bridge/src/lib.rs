@@ -7,10 +7,12 @@
 //!
 //! Options are JSON objects, spelt in the host's [`Dialect`]. Bodies are bytes, which the host encodes and decodes.
 
+mod admin;
 mod blocking;
 mod bridge;
 mod calls;
 mod closing;
+mod credentials;
 mod diagnostics;
 mod dialect;
 pub mod events;
@@ -18,7 +20,9 @@ mod failure;
 mod handlers;
 mod listeners;
 mod losses;
+mod monitoring;
 mod options;
+mod outcomes;
 mod runners;
 mod sends;
 mod shared;
@@ -39,6 +43,7 @@ pub use flota_model::embedded::Fleet as TestBrokers;
 pub use flota_tokio::{MessageId, Pool, Trace};
 pub use handlers::Outcome;
 pub use listeners::Listener;
+pub use monitoring::{Child, ChildStatus, Children, MetricsServer, Reporter};
 pub use runners::{Group, Recurring};
 pub use sends::Destination;
 pub use task_sets::{Task, Tasks};

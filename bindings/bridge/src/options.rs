@@ -161,6 +161,10 @@ impl Fields {
         })
     }
 
+    pub(crate) fn is_time(&self, name: &str) -> bool {
+        self.unread.iter().any(|(given, value)| given == name && value.get("$date").is_some())
+    }
+
     /// Fails if both options are given. Call it before reading them.
     pub(crate) fn exclusive(&self, first: &str, second: &str) -> Result<(), Failure> {
         if self.has(first) && self.has(second) {

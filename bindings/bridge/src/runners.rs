@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use flota_tokio::topic::TASK_HEADER;
 use flota_tokio::{Error, ErrorKind, Job, Message, Pool, Stopper, Stopping, Verdict};
@@ -20,12 +20,22 @@ use crate::{Bridge, Destination, Failure, Token};
 
 /// How long a stop waits beyond the grace period, so that the messages of handlers that obey are released before it resolves.
 const RESPONSE: Duration = Duration::from_millis(500);
+/// The grace period of a runner without that option.
+pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 
 /// A consumer's settings, with its grace period if the host has set one.
 pub struct Group(pub(crate) flota_tokio::Group, pub(crate) Option<Duration>);
 
 /// A recurring job, with the key and the headers of its messages.
 pub struct Recurring(flota_tokio::Recurring, Message);
+
+impl Group {
+    /// The topic's name and the group's.
+    pub(crate) fn names(&self) -> (String, String) {
+        let (topic, group) = self.0.names();
+        (topic.name().into(), group.into())
+    }
+}
 
 impl Bridge {
     /// Describes a consumer of `topic`.
@@ -86,6 +96,7 @@ impl Bridge {
             .runners
             .0
             .send_modify(|all| _ = all.insert(token, Runner { role, grace, stopper, state: State::Running }));
+        self.shared.process.on_runner_started();
         let registration = Registration(Arc::clone(&self.shared), token);
         self.request_as(token, async move {
             let shared = Arc::clone(&registration.0);
@@ -93,7 +104,7 @@ impl Bridge {
             let result = tokio::select! {
                 biased;
                 result = &mut run => result,
-                () = shared.runners.detached(token) => {
+                () = detached(&shared, token) => {
                     // The host may exit now. If it stays, its handlers keep their messages.
                     tokio::spawn(async move { drop((run.await, registration)) });
                     return Ok(());
@@ -105,6 +116,22 @@ impl Bridge {
             }
         })
     }
+}
+
+/// Completes when a stopping runner has only handlers that ignore the end of the grace period, or that are stuck.
+async fn detached(shared: &Shared, runner: Token) {
+    let overtime = async {
+        shared.runners.reached(runner, State::Overtime).await;
+        sleep(RESPONSE).await;
+    };
+    let stuck = async {
+        shared.runners.reached(runner, State::Stopping).await;
+        while !shared.handlers.are_all_stuck(runner, Instant::now()) {
+            sleep(RESPONSE).await;
+        }
+    };
+    tokio::select! { () = overtime => {}, () = stuck => {} }
+    shared.runners.advance(runner, State::Detached);
 }
 
 pub(crate) async fn handle(shared: Arc<Shared>, runner: Token, job: Job, stopping: Stopping, is_task: bool) -> Verdict {
@@ -227,10 +254,8 @@ impl Runners {
         self.advance(runner, State::Overtime);
     }
 
-    async fn detached(&self, runner: Token) {
-        drop(self.0.subscribe().wait_for(|all| all.get(&runner).is_some_and(|it| it.state == State::Overtime)).await);
-        sleep(RESPONSE).await;
-        self.advance(runner, State::Detached);
+    async fn reached(&self, runner: Token, state: State) {
+        drop(self.0.subscribe().wait_for(|all| all.get(&runner).is_some_and(|it| it.state >= state)).await);
     }
 
     fn advance(&self, runner: Token, state: State) {
@@ -241,8 +266,13 @@ impl Runners {
         });
     }
 
+    /// At least the default.
     pub(crate) fn longest_grace(&self) -> Duration {
-        self.0.borrow().values().filter_map(|runner| runner.grace).max().unwrap_or_default()
+        self.0.borrow().values().filter_map(|runner| runner.grace).fold(DEFAULT_GRACE, Duration::max)
+    }
+
+    pub(crate) fn is_any_running(&self) -> bool {
+        self.0.borrow().values().any(|runner| runner.state == State::Running)
     }
 
     pub(crate) fn on_close(&self) {

@@ -1,22 +1,26 @@
 //! The state that the host and the client's thread both use.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use flota_tokio::{Client, ConnectError, Error, ErrorKind};
 use futures_util::future::AbortHandle;
+use metrics::with_local_recorder;
 use tokio::runtime::Runtime;
 
+use crate::credentials::Logins;
 use crate::diagnostics::{Log, capture_warnings};
 use crate::events::{Events, Kind};
 use crate::handlers::Handlers;
+use crate::monitoring::Process;
 use crate::options::connection::Connection;
 use crate::runners::Runners;
 use crate::sends::Backlog;
 use crate::tasks::{Loan, Task};
-use crate::{Dialect, Failure, Token};
+use crate::{Dialect, Failure, Token, outcomes};
 
 /// A client, with the queue to which a request reports.
 pub(crate) struct Shared {
@@ -32,6 +36,9 @@ pub(crate) struct Parts {
     pub(crate) runners: Runners,
     pub(crate) backlog: Backlog,
     pub(crate) log: Log,
+    pub(crate) logins: Arc<Logins>,
+    pub(crate) process: Arc<Process>,
+    pub(crate) has_outcomes: bool,
     pub(crate) abortable: Mutex<HashMap<Token, AbortHandle>>,
     /// The handlers that a stop has kept from finishing.
     pub(crate) interrupted: AtomicU64,
@@ -52,13 +59,20 @@ impl Shared {
     pub(crate) fn new(dialect: Dialect, connection: &Connection) -> Result<(Arc<Self>, Runtime), Failure> {
         let (options, warnings) = capture_warnings(|| connection.options());
         let options = options.map_err(|error| connection.explain(&error))?;
+        let (logins, process) = (Arc::<Logins>::default(), Process::current());
+        let options = if connection.asks_for_credentials { logins.install(options) } else { options };
         let backlog = Backlog::new(&options.config().limits, connection.pending_bytes());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::system)?;
-        let connected = runtime.block_on(async { flota_tokio::connect_unspawned(options) });
-        let (client, driver) = connected.map_err(|error| match error {
+        let connected = with_local_recorder(&process.registry, || {
+            runtime.block_on(async { flota_tokio::connect_unspawned(options) })
+        });
+        let (client, mut driver) = connected.map_err(|error| match error {
             ConnectError::Config(error) => connection.explain(&error),
             other => Failure::system(dialect.translate(&other.to_string())),
         })?;
+        // A forked process could not replace a global recorder. The driver also runs on the host's threads.
+        let recorded = Arc::clone(&process);
+        let driver = poll_fn(move |cx| with_local_recorder(&recorded.registry, || driver.as_mut().poll(cx)));
         let parts = Arc::new(Parts {
             log: Log::new(&client),
             client,
@@ -66,18 +80,29 @@ impl Shared {
             handlers: Handlers::default(),
             runners: Runners::default(),
             backlog,
+            logins,
+            process,
+            has_outcomes: connection.wants_outcomes,
             abortable: Mutex::default(),
             interrupted: AtomicU64::new(0),
             tokens: AtomicU64::new(1),
-            driver: Task::spawn(runtime.handle(), driver),
+            driver: Task::spawn(runtime.handle(), Box::pin(driver)),
         });
         let shared = Arc::new(Self { events: Events::default(), parts });
         warnings.iter().for_each(|warning| shared.events.push(Kind::Log, Token(0), warning, b""));
+        shared.logins.report_to(&shared);
+        if shared.has_outcomes {
+            outcomes::forward(&shared);
+        }
         Ok((shared, runtime))
     }
 
     pub(crate) fn with_queue(&self) -> Arc<Self> {
         Arc::new(Self { events: Events::default(), parts: Arc::clone(&self.parts) })
+    }
+
+    pub(crate) fn is_of_same_client(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.parts, &other.parts)
     }
 
     pub(crate) fn token(&self) -> Token {

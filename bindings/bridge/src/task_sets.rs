@@ -29,7 +29,7 @@ pub struct Task {
 }
 
 impl Tasks {
-    /// The set's group, for [`Bridge::status`].
+    /// The set's group, for [`Bridge::status`] and its administration.
     pub fn group(&self) -> Group {
         Group(self.group.clone(), None)
     }

@@ -39,6 +39,9 @@ pub(crate) struct Connection {
     body_bytes: Option<u32>,
     pending_bytes: Option<u32>,
     slow_when_failing: Option<bool>,
+    /// The host replaces these two options with whether it has a listener of outcomes, and a callback.
+    pub(crate) wants_outcomes: bool,
+    pub(crate) asks_for_credentials: bool,
 }
 
 type Given = HashMap<&'static str, (String, String)>;
@@ -46,12 +49,18 @@ type Given = HashMap<&'static str, (String, String)>;
 impl Connection {
     pub(crate) fn read(dialect: Dialect, json: &str, mut env: HashMap<String, String>) -> Result<Self, Failure> {
         Fields::read(dialect, json, |fields| {
+            fields.exclusive("credentials", "password")?;
+            fields.exclusive("credentials", "password_file")?;
+            let asks_for_credentials = fields.flag("credentials")? == Some(true);
             let given = variables(fields.of_host("logger"))?;
             if SOURCES.iter().any(|source| given.contains_key(source)) {
                 env.retain(|name, _| !SOURCES.contains(&name.as_str()));
             }
             if given.contains_key("FLOTA_PASSWORD") {
                 env.remove("FLOTA_PASSWORD_FILE");
+            }
+            if asks_for_credentials {
+                env.retain(|name, _| !["FLOTA_PASSWORD", "FLOTA_PASSWORD_FILE"].contains(&name.as_str()));
             }
             Ok(Self {
                 dialect,
@@ -62,6 +71,8 @@ impl Connection {
                 body_bytes: fields.count("body_bytes")?,
                 pending_bytes: fields.count("pending_bytes")?,
                 slow_when_failing: fields.flag("slow_when_failing")?,
+                wants_outcomes: fields.flag("middleware")? == Some(true),
+                asks_for_credentials,
             })
         })
     }
@@ -79,8 +90,8 @@ impl Connection {
 
     pub(crate) fn options(&self) -> Result<Options, ConfigError> {
         let lookup = |name: &str| self.given.get(name).map(|(_, value)| value).or(self.env.get(name)).cloned();
-        let mut options =
-            Options::from_lookup(lookup)?.tracing(false).set(self.slow_when_failing, Options::slow_when_failing);
+        let options = Options::from_lookup(lookup)?.tracing(false).process(&process_name());
+        let mut options = options.set(self.slow_when_failing, Options::slow_when_failing);
         let config = options.config_mut();
         config.service.clone_from(&self.service);
         config.timing.send_init = self.wait.unwrap_or(config.timing.send_init);
@@ -102,6 +113,11 @@ impl Connection {
         };
         Failure::invalid(self.dialect.translate(&error.to_string().replacen(error.field, &name, 1)))
     }
+}
+
+/// Tells an operator which of a service's processes a consumer is.
+fn process_name() -> String {
+    format!("{:.63}.{}", gethostname::gethostname().to_string_lossy(), std::process::id())
 }
 
 fn variables(fields: &mut Fields) -> Result<Given, Failure> {

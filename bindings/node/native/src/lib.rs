@@ -3,33 +3,45 @@
 
 #![allow(missing_docs, reason = "each method mirrors one of the bridge")]
 
+pub mod monitoring;
 pub mod testing;
 
 use std::collections::HashMap;
+use std::io::Write;
+use std::os::fd::IntoRawFd;
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use flota_bridge::{
     Bridge, Bytes, Destination, Dialect, Failure, Group, MessageId, Outcome, Pool, Recurring, Service, Task, Tasks,
     Token, Trace,
 };
-use napi::bindgen_prelude::{BufferSlice, Either, External, Function, Uint8ArraySlice};
-use napi::threadsafe_function::ThreadsafeFunctionCallMode;
+use napi::bindgen_prelude::{BufferSlice, Either, External, Uint8ArraySlice};
 use napi::{Env, Error, Result};
 use napi_derive::napi;
 
 type Body<'a> = Either<String, Uint8ArraySlice<'a>>;
 
 #[napi]
-pub struct Client(Bridge);
+pub struct Client(Bridge, Option<UnixStream>);
 
 #[napi]
 impl Client {
     #[napi(constructor)]
-    pub fn new(options: String, env: HashMap<String, String>, wake: Function<(), ()>) -> Result<Self> {
-        // The package decides when the client keeps the process alive.
-        let wake = wake.build_threadsafe_function::<()>().weak::<true>().build()?;
-        let wake = move || _ = wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
-        guard(|| Bridge::connect(Dialect::JavaScript, &options, env, wake).map(Self))
+    pub fn new(options: String, env: HashMap<String, String>) -> Result<Self> {
+        guard(|| {
+            let (reader, writer) = UnixStream::pair().map_err(Failure::system)?;
+            writer.set_nonblocking(true).map_err(Failure::system)?;
+            // A full socket is readable already.
+            let wake = move || _ = (&writer).write(&[0]);
+            Ok(Self(Bridge::connect(Dialect::JavaScript, &options, env, wake)?, Some(reader)))
+        })
+    }
+
+    /// Hands over the socket that gets a byte for each batch of events. The caller closes it.
+    #[napi]
+    pub fn take_wake_socket(&mut self) -> Option<i32> {
+        self.1.take().map(IntoRawFd::into_raw_fd)
     }
 
     #[napi(catch_unwind)]
@@ -76,6 +88,21 @@ impl Client {
     #[napi]
     pub fn health(&self) -> Result<f64> {
         request(|| self.0.health())
+    }
+
+    #[napi]
+    pub fn metrics(&self) -> Result<f64> {
+        request(|| self.0.metrics())
+    }
+
+    #[napi(catch_unwind)]
+    pub fn log_in(&self, question: f64, json: String) {
+        self.0.log_in(token(question), &json);
+    }
+
+    #[napi(catch_unwind)]
+    pub fn refuse_login(&self, question: f64, reason: String) {
+        self.0.refuse_login(token(question), reason);
     }
 
     #[napi]
@@ -166,6 +193,31 @@ impl Client {
     }
 
     #[napi]
+    pub fn group_of(&self, tasks: &External<Tasks>) -> Result<External<Group>> {
+        handle(|| Ok(tasks.group()))
+    }
+
+    #[napi]
+    pub fn counts(&self, group: &External<Group>) -> Result<f64> {
+        request(|| self.0.counts(group))
+    }
+
+    #[napi]
+    pub fn dead_letters(&self, group: &External<Group>, options: String) -> Result<f64> {
+        request(|| self.0.dead_letters(group, &options))
+    }
+
+    #[napi]
+    pub fn replay(&self, group: &External<Group>, options: String) -> Result<f64> {
+        request(|| self.0.replay(group, &options))
+    }
+
+    #[napi]
+    pub fn set_paused(&self, group: &External<Group>, is_paused: bool) -> Result<f64> {
+        request(|| self.0.set_paused(group, is_paused))
+    }
+
+    #[napi]
     pub fn task_status(&self, tasks: &External<Tasks>, id: String, wait_options: Option<String>) -> Result<f64> {
         request(|| self.0.status(&tasks.group(), &id, wait_options.as_deref()))
     }
@@ -238,6 +290,11 @@ impl Client {
     #[napi(catch_unwind)]
     pub fn reject(&self, handler: f64, reason: String) {
         self.0.settle(token(handler), Outcome::Reject(reason));
+    }
+
+    #[napi(catch_unwind)]
+    pub fn undecodable(&self, handler: f64, reason: String) {
+        self.0.settle(token(handler), Outcome::Undecodable(reason));
     }
 
     #[napi(catch_unwind)]

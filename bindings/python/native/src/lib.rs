@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod blocking;
+mod monitoring;
 mod plain;
 mod process;
 mod queue;
@@ -34,6 +35,8 @@ mod _native {
 
     #[pymodule_export]
     use super::Refused;
+    #[pymodule_export]
+    use super::monitoring::{Child, Children, MetricsServer, Reporter};
     #[pymodule_export]
     use super::queue::{Handle, Listener, Queue};
     #[pymodule_export]

@@ -80,6 +80,18 @@ impl Queue {
         self.request(Bridge::health)
     }
 
+    fn metrics(&self) -> PyResult<u64> {
+        self.request(Bridge::metrics)
+    }
+
+    fn log_in(&self, question: u64, json: &str) -> PyResult<()> {
+        self.get(|bridge| bridge.log_in(Token(question), json))
+    }
+
+    fn refuse_login(&self, question: u64, reason: String) -> PyResult<()> {
+        self.get(|bridge| bridge.refuse_login(Token(question), reason))
+    }
+
     fn topic(&self, name: &str, options: &str) -> PyResult<Handle> {
         self.handle(|bridge| bridge.topic(name, options))
     }
@@ -149,6 +161,26 @@ impl Queue {
 
     fn cancel(&self, topic: &Handle, id: &str) -> PyResult<u64> {
         self.request(|bridge| bridge.cancel(topic.get()?, id))
+    }
+
+    fn group_of(&self, tasks: &Handle) -> PyResult<Handle> {
+        self.handle(|_| Ok(tasks.get::<Tasks>()?.group()))
+    }
+
+    fn counts(&self, group: &Handle) -> PyResult<u64> {
+        self.request(|bridge| bridge.counts(group.get()?))
+    }
+
+    fn dead_letters(&self, group: &Handle, options: &str) -> PyResult<u64> {
+        self.request(|bridge| bridge.dead_letters(group.get()?, options))
+    }
+
+    fn replay(&self, group: &Handle, options: &str) -> PyResult<u64> {
+        self.request(|bridge| bridge.replay(group.get()?, options))
+    }
+
+    fn set_paused(&self, group: &Handle, is_paused: bool) -> PyResult<u64> {
+        self.request(|bridge| bridge.set_paused(group.get()?, is_paused))
     }
 
     fn task_status(&self, tasks: &Handle, id: &str, wait_options: Option<&str>) -> PyResult<u64> {
@@ -221,6 +253,10 @@ impl Queue {
 
     fn reject(&self, handler: u64, reason: String) -> PyResult<()> {
         self.get(|bridge| bridge.settle(Token(handler), Outcome::Reject(reason)))
+    }
+
+    fn undecodable(&self, handler: u64, reason: String) -> PyResult<()> {
+        self.get(|bridge| bridge.settle(Token(handler), Outcome::Undecodable(reason)))
     }
 
     fn unreadable(&self, handler: u64, reason: String) -> PyResult<()> {

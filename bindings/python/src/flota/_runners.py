@@ -1,12 +1,15 @@
 """One run of a worker: a runner of the bridge for each of its handlers."""
 
+from __future__ import annotations
+
 import asyncio
 import contextvars
 import logging
 import threading
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Callable, Coroutine, Sequence
+from typing import TYPE_CHECKING, Any
 
+from . import _django
 from ._client import Client, handling
 from ._errors import FlotaError, checked
 from ._events import CLOSED, HANDLE, REJECTED, Dispatcher, Event
@@ -16,6 +19,9 @@ from ._loops import Sentinel
 from ._native import Queue, Refused
 from ._promise import Promise
 from ._threads import threads_for
+
+if TYPE_CHECKING:
+    from ._django_async import AsyncRequests
 
 Handler = tuple[Source, Callable[[Any], Any]]
 
@@ -37,6 +43,7 @@ class Runners:
         self._stopping: set[Client] = set()
         self._loop_dispatchers: set[Dispatcher] = set()
         self._sentinel: Sentinel | None = None
+        self._django: AsyncRequests | None = None
         self.is_claimed = False
         self.is_stopping = False
         # Free from the end of `start` until the first `stop`.
@@ -122,6 +129,8 @@ class Runners:
             if event[0] != HANDLE:
                 if threads:
                     threads.leave(member)
+                if loop and self._django:
+                    self._django.close()
                 return self._on_end(source, event)
             route, is_on_loop = routes.get(event[2][1][TASK_NAME], default) if routes else default
             if loop and loop.is_closed():
@@ -129,7 +138,7 @@ class Runners:
                 dispatcher.queue.begin(event[1])  # Releases the message.
             elif loop and is_on_loop:
                 call = Call(dispatcher, route, event)
-                call.task = context.run(loop.create_task, call.arun(function))
+                call.task = context.run(loop.create_task, self._arun(call, function))
             elif threads:
                 threads.submit(Call(dispatcher, route, event), member, function)
 
@@ -143,6 +152,15 @@ class Runners:
         self._tokens.setdefault(client, []).append(token)
         dispatcher.queue.flush()
         log(logging.INFO, "handler_started", f"started the handler of {source.title}")
+
+    def _arun(self, call: Call, function: Callable[[Any], Any]) -> Coroutine[Any, Any, None]:
+        if self._django is None:
+            if not _django.is_set_up():
+                return call.arun(function)
+            from ._django_async import AsyncRequests
+
+            self._django = AsyncRequests(DEFAULT_THREADS)
+        return self._django.run(call, function)
 
     def _on_end(self, source: Source, event: Event) -> None:
         if event[0] == REJECTED:

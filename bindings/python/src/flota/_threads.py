@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 from weakref import WeakValueDictionary
 
+from . import _django
 from ._client import Client, handling
 from ._gevent import has_green_threads
 from ._handlers import Call, Source
@@ -102,10 +103,11 @@ class Threads:
                     continue
                 if not self._members:
                     self._count -= 1
-                    return
+                    break
                 self._sleepers.append(alarm.release)
             alarm.acquire()
             self._is_waking = False
+        _django.on_thread_end()
 
     def _run_calls(self) -> bool:
         """Returns whether this thread still counts."""
@@ -118,7 +120,7 @@ class Threads:
             if not (self._is_waking or self._calls and self._wake()):
                 self._flush()
             self._running[call] = member
-            self._context.copy().run(call.run, function)
+            self._context.copy().run(_django.run, call.run, function)
             if not self._running.pop(call, None):
                 self._flush()
                 return False

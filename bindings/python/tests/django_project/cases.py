@@ -197,7 +197,7 @@ def test_old_connections_are_closed(action, transactional_db, monkeypatch, max_a
     action.side_effect = query
     with worker():
         refresh_until(act.enqueue())
-        assert (used[0].connection is None) == (max_age == 0)
+        until(lambda: (used[0].connection is None) == (max_age == 0))
         used[0].close_at = connection.settings_dict["CONN_MAX_AGE"] = 0
         assert refresh_until(act.enqueue()).return_value
 

@@ -10,6 +10,7 @@ from conftest import act, finish
 from django.core.cache import caches
 from django.db import connection, connections
 from django.tasks import task
+from processes import until
 from store.models import Order
 from store.tests import refresh_until
 
@@ -73,7 +74,7 @@ def test_database_connections_are_closed_or_reused(later, transactional_db, monk
 
     with worker():
         assert refresh_until(later(sync_to_async(query, thread_sensitive=thread_sensitive))).return_value == 0
-        assert (used[0].connection is None) == (max_age == 0)
+        until(lambda: (used[0].connection is None) == (max_age == 0))
         used[0].close_at = 0
 
 

@@ -19,7 +19,6 @@ import flota
 from .._log import log
 from .._verdicts import Unreadable, verdict_of
 from ._backend import Backend
-from ._connections import caches_of_thread, fresh_databases
 from ._history import Attempt, History
 from ._loop import run_async
 from ._queues import SLACK_SECONDS, TaskQueue, Write
@@ -38,8 +37,7 @@ def handle(backend: Backend, queue: TaskQueue, job: flota.Job[Call]) -> dict[str
         raise Unreadable("it is not declared in this worker; unless it is new, import it in a tasks.py")
     if reason := mismatch(task, call.args, call.kwargs):
         raise Unreadable(reason)
-    with fresh_databases(), caches_of_thread():
-        return _Run(type(backend), queue, backend._bind(task, queue.name, call.run_after), job).run()
+    return _Run(type(backend), queue, backend._bind(task, queue.name, call.run_after), job).run()
 
 
 class _Run:

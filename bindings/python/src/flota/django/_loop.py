@@ -7,17 +7,16 @@ import logging
 import os
 import threading
 from collections.abc import Awaitable, Callable
-from concurrent.futures import Future
 from typing import Any, TypeVar
 
 from asgiref.sync import SyncToAsync, async_to_sync
 
 import flota
 
+from .._django_connections import watch_executor
 from .._gevent import has_green_threads
 from .._log import log
 from .._loops import DaemonExecutor
-from ._connections import fresh_databases
 
 T = TypeVar("T")
 
@@ -34,6 +33,7 @@ def run_async(function: Callable[[], Awaitable[T]], job: flota.Job[Any]) -> T:
     """
 
     async def run() -> T:
+        watch_executor(asyncio.get_running_loop())
         watcher = asyncio.create_task(_cancel_on_abort(job, asyncio.current_task()))
         try:
             return await function()
@@ -68,7 +68,7 @@ def _shared_loop() -> asyncio.AbstractEventLoop:
     """The loop lasts as long as the process, like the module-level clients that are bound to it."""
     if (pid := os.getpid()) not in _loops:
         loop = asyncio.new_event_loop()
-        loop.set_default_executor(_Executor(thread_name_prefix="flota-loop"))
+        loop.set_default_executor(DaemonExecutor(thread_name_prefix="flota-loop"))
         threading.Thread(target=_run, args=(loop,), name="flota-loop", daemon=True).start()
         _loops[pid] = loop
     return _loops[pid]
@@ -81,10 +81,3 @@ def _run(loop: asyncio.AbstractEventLoop) -> None:
         except (SystemExit, KeyboardInterrupt) as error:
             # asyncio stops the loop for these, which would leave all other tasks waiting.
             log(logging.ERROR, "handler_failed", f"a child of an async task has raised {error!r}", error)
-
-
-class _Executor(DaemonExecutor):
-    """Runs `to_thread` and `sync_to_async(thread_sensitive=False)`, on threads with their own connections."""
-
-    def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
-        return super().submit(fresh_databases()(function), *args, **kwargs)

@@ -1,7 +1,9 @@
 """Starts programs and servers for a test, and ends them afterwards."""
 
 import contextlib
+import http.client
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -27,6 +29,29 @@ def until(condition, explain=lambda: "the condition never held"):
 def free_port():
     with socket.create_server(("127.0.0.1", 0)) as listener:
         return listener.getsockname()[1]
+
+
+def get(address, path):
+    """Returns the status and the body, or (None, "") if nothing answers."""
+    with contextlib.closing(http.client.HTTPConnection(address, timeout=PATIENCE)) as connection:
+        try:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+        except (OSError, http.client.HTTPException):
+            return None, ""
+
+
+def total(metrics, name, label=""):
+    """Sums up the series of a Prometheus text that have this name, and a label such as `state="done"`."""
+    samples = (line.rpartition(" ") for line in metrics.splitlines())
+    return sum(float(value) for series, _, value in samples if series.partition("{")[0] == name and label in series)
+
+
+def metrics_address(program):
+    """Returns the address that a worker with `--metrics` has logged."""
+    program.expect("[metrics_serving]")
+    return re.search(r"on http://(\S+) \[metrics_serving]", program.output)[1]
 
 
 def is_running(pid):

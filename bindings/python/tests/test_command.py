@@ -11,6 +11,7 @@ import pytest
 from processes import is_running, python, redis_server, until, write
 
 import flota
+from flota._flags import FlagError, Flags
 
 APP = """
     import ctypes, multiprocessing, os, subprocess, time
@@ -107,6 +108,9 @@ def test_each_kind_of_target_runs(start, jobs, name):
         ("app:amake", "has the type function"),
         ("app:os.getpid", "returned int"),
         ("app:worker --processes 0", "at least 1"),
+        ("app:worker --max-jobs 1e3", "--max-jobs: expected a whole number"),
+        ("app:worker --max-memory 0G", "--max-memory: expected a size above 0"),
+        ("app:worker --metrics 9464", "error: --metrics: "),
         ("app:worker --log-level loud", "invalid choice"),
     ],
 )
@@ -115,6 +119,21 @@ def test_a_usage_error_is_explained_once(start, command, message):
     output = start(*flags, target=target).finish(2)
     assert output.count(message) == 1
     assert "Traceback" not in output
+
+
+@pytest.mark.parametrize(
+    ("text", "size"),
+    [("1G", 1 << 30), ("512M", 512 << 20), ("1.5GiB", 3 << 29), ("2Gi", 2 << 30), ("64kb", 65536), (4096, 4096)],
+)
+def test_a_size_has_a_binary_unit_and_implies_a_supervisor(text, size):
+    assert Flags.read({"max_memory": text}) == Flags(1, None, None, size)
+
+
+@pytest.mark.parametrize("name", ["processes", "max_jobs", "max_memory"])
+@pytest.mark.parametrize("value", ["", 0, "-1", "G", "1X", "inf", "nan", "²", "0.1", "9" * 5000, True])
+def test_a_bad_value_names_its_flag(name, value):
+    with pytest.raises(FlagError, match=f"--{name.replace('_', '-')}: expected"):
+        Flags.read({name: value})
 
 
 @both_modes

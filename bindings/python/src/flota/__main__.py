@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, NoReturn
 
 from . import Task, Tasks, Worker, _supervisor
+from ._flags import FlagError, Flags
 
 _EXPECTED = "a set of tasks, a flota.Worker, a handler, or a function without arguments that returns a Worker"
 
@@ -20,12 +21,6 @@ def _target(text: str) -> tuple[str, str]:
     return module, name
 
 
-def _count(text: str) -> int:
-    if not text.isdecimal() or int(text) < 1:
-        raise argparse.ArgumentTypeError(f"expected a whole number of at least 1, not {text!r}")
-    return int(text)
-
-
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m flota",
@@ -34,12 +29,7 @@ def _parser() -> argparse.ArgumentParser:
         epilog="Exit status: 0 stopped cleanly, 2 usage error, 128+N ended by signal N, otherwise a failure.",
     )
     parser.add_argument("target", metavar="MODULE:WORKER", type=_target, help=f"{_EXPECTED}, such as shop:tasks")
-    parser.add_argument(
-        "--processes",
-        metavar="N",
-        type=_count,
-        help="run the worker in N child processes, and replace any that dies (default: run it in this process)",
-    )
+    Flags.declare(parser)
     parser.add_argument(
         "--log-level",
         metavar="LEVEL",
@@ -104,9 +94,13 @@ def _main() -> int:
         _configure_logging(arguments.log_level)  # After the application, whose own `basicConfig` would do nothing.
         return worker
 
-    if _supervisor.is_supervisor(arguments.processes):
-        _configure_logging(arguments.log_level)
-    return _supervisor.run(make_worker, arguments.processes)
+    try:
+        flags = Flags.read(vars(arguments))
+        if _supervisor.is_supervisor(flags):
+            _configure_logging(arguments.log_level)
+        return _supervisor.run(make_worker, flags)
+    except FlagError as error:
+        parser.error(str(error))
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 import weakref
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from ._log import print_error
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 POLL_SECONDS = 0.002
 
 _clients: weakref.WeakValueDictionary[int, Client] = weakref.WeakValueDictionary()
+_last_hooks: dict[int, Callable[[], None]] = {}
 
 
 def close_at_exit(client: Client) -> None:
@@ -25,6 +27,11 @@ def close_at_exit(client: Client) -> None:
     # A forked child of multiprocessing skips the hooks of atexit.
     if (util := sys.modules.get("multiprocessing.util")) and sys.modules["multiprocessing"].parent_process():
         util.Finalize(None, _on_child_exit, exitpriority=-1000)
+
+
+def after_clients(hook: Callable[[], None]) -> None:
+    """Sets the function to call once the clients have closed at the exit of this process, but not of a fork."""
+    _last_hooks[os.getpid()] = hook
 
 
 def _close_all() -> int:
@@ -54,7 +61,10 @@ def _on_child_exit() -> None:
 
 @atexit.register
 def _on_exit() -> None:
-    if _close_all():
+    status = _close_all()
+    if hook := _last_hooks.pop(os.getpid(), None):
+        hook()
+    if status:
         # A hook cannot set the exit status. Python clears `sys` last, after all hooks have run and files have closed.
         vars(sys)["flota_exit_status"] = _FailureStatus()
 

@@ -5,7 +5,7 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Protocol
 
@@ -14,6 +14,7 @@ REPEAT_SECONDS = 1.0
 DEFAULTS: dict[int, Any] = {signal.SIGINT: signal.default_int_handler, signal.SIGTERM: signal.SIG_DFL}
 
 _forking = threading.local()
+_repeats_ignored: set[int] = set()
 
 
 class SecondSignal(SystemExit):
@@ -38,7 +39,7 @@ class _Handler:
             self._first_at = time.monotonic()
             for worker in self._workers:
                 worker.stop()
-        elif not self._expects_copy(time.monotonic()):
+        elif not self._expects_copy(number):
             self._restore()
             # Under gevent, the exception can land in the greenlet of a handler.
             for worker in self._workers:
@@ -60,11 +61,13 @@ class _Handler:
     def remove(self, worker: Stoppable) -> None:
         self._workers.remove(worker)
         # An idle worker can stop before the copy of a signal arrives.
-        if not self._workers and not self._expects_copy(time.monotonic()):
+        if not self._workers and not self._expects_copy(signal.SIGTERM):
             self._restore()
 
-    def _expects_copy(self, now: float) -> bool:
-        return self._first_at is not None and now - self._first_at <= REPEAT_SECONDS
+    def _expects_copy(self, number: int) -> bool:
+        if self._first_at is None:
+            return False
+        return number in _repeats_ignored or time.monotonic() - self._first_at <= REPEAT_SECONDS
 
     def _restore(self) -> None:
         for number in filter(_is_ours, DEFAULTS):
@@ -84,6 +87,21 @@ def stop_on_signal(worker: Stoppable) -> Iterator[None]:
         yield
     finally:
         handler.remove(worker)
+
+
+@contextmanager
+def on_signal(handle: Callable[[int], None]) -> Iterator[None]:
+    previous = {n: signal.signal(n, lambda number, _: handle(number)) for n in DEFAULTS}
+    try:
+        yield
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, handler)
+
+
+def ignore_repeated_sigterm() -> None:
+    """A retiring child has had its first SIGTERM long before systemd sends one to every process of the service."""
+    _repeats_ignored.add(signal.SIGTERM)
 
 
 def is_handled_by_application() -> bool:
@@ -109,6 +127,7 @@ def _after_fork() -> None:
 
 
 def _in_child() -> None:
+    _repeats_ignored.clear()
     for number in filter(_is_ours, DEFAULTS):
         signal.signal(number, DEFAULTS[number])
     _after_fork()

@@ -9,6 +9,7 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.tasks.exceptions import InvalidTaskBackend
 
 from flota import _supervisor
+from flota._flags import FlagError, Flags
 from flota.django import worker
 
 
@@ -18,20 +19,17 @@ class Command(BaseCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument("args", metavar="QUEUE", nargs="*", help="the queues to consume (default: all)")
         parser.add_argument("--backend", default="default", help="the backend's key in TASKS (default: default)")
-        parser.add_argument(
-            "--processes", metavar="N", type=int, help="run N child processes, and replace any that dies"
-        )
+        Flags.declare(parser)
 
     def execute(self, *args: Any, **options: Any) -> str | None:
         """Django's system checks also create the backends, before `handle`."""
         try:
             return super().execute(*args, **options)
-        except InvalidTaskBackend as error:
+        except (FlagError, InvalidTaskBackend) as error:
             raise CommandError(error) from error
 
-    def handle(self, *queues: str, backend: str, processes: int | None, verbosity: int, **options: Any) -> None:
-        if processes is not None and processes < 1:
-            raise CommandError(f"--processes must be at least 1, not {processes}")
+    def handle(self, *queues: str, backend: str, verbosity: int, **options: Any) -> None:
+        flags = Flags.read(options)
         runner = worker(*queues, backend=backend)
         if not settings.LOGGING and not logging.root.handlers:
             handler = logging.StreamHandler()
@@ -40,5 +38,5 @@ class Command(BaseCommand):
             for logger in map(logging.getLogger, ["flota"] if settings.DEBUG else ["flota", "django.tasks"]):
                 logger.addHandler(handler)
                 logger.setLevel(logging.INFO if verbosity else logging.WARNING)
-        if status := _supervisor.run(lambda: runner, processes):
+        if status := _supervisor.run(lambda: runner, flags):
             sys.exit(status)

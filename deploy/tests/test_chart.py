@@ -1,6 +1,7 @@
 """The chart's output, checked by a real API server."""
 
 import json
+import re
 import tomllib
 
 from charts import EXAMPLE, SIDECAR, ChartTestCase, broker_pod, component, dashboard_pod, every, one
@@ -339,6 +340,27 @@ class ChartTest(ChartTestCase):
         broker = broker_pod(objects)
         self.assertIn(tuple(variables(broker)["FLOTA_SELECTOR"].split("=")), pod["metadata"]["labels"].items())
         self.assertEqual(pod["spec"]["containers"][0]["image"], broker["spec"]["containers"][0]["image"])
+
+    def test_the_workers_of_the_production_guides_match_the_chart(self):
+        objects = self.render()
+        secrets = {secret["metadata"]["name"] for secret in every(objects, "Secret")}
+        selector = tuple(variables(broker_pod(objects))["FLOTA_SELECTOR"].split("="))
+        pages = sorted((ROOT / "docs").glob("*-production.md"))
+        self.assertIn(ROOT / "docs/python-production.md", pages)
+        for page in pages:
+            with self.subTest(page.name):
+                manifest = "---\n".join(re.findall(r"```yaml\n(.*?)```", page.read_text(), re.DOTALL))
+                template = one(self.dry_run(manifest), "Deployment")["spec"]["template"]
+                pod = {"apiVersion": "v1", "kind": "Pod"} | template
+                pod["metadata"]["name"] = "worker"
+                self.assert_pod_is_admitted(pod)
+                self.assertIn(selector, pod["metadata"]["labels"].items())
+                (volume,) = (it["projected"] for it in pod["spec"]["volumes"] if "projected" in it)
+                self.assertLessEqual({source["secret"]["name"] for source in volume["sources"]}, secrets)
+                (container,) = pod["spec"]["containers"]
+                ports = [port[field] for port in container["ports"] for field in ("name", "containerPort")]
+                for probe in ("livenessProbe", "readinessProbe"):
+                    self.assertIn(container[probe]["httpGet"]["port"], ports)
 
     def test_the_sidecar_example_matches_the_chart(self):
         objects = self.render()

@@ -13,6 +13,7 @@ import pytest
 from processes import free_port, get, is_running, metrics_address, python, redis_server, total, until, write
 
 import flota
+from flota._supervision import EXIT_MARGIN
 
 APP = """
     import ctypes, os, subprocess, threading, time
@@ -51,6 +52,7 @@ HURRIED = """
     runpy.run_module("flota", run_name="__main__")
 """
 METRICS = ("--metrics", "127.0.0.1:0")
+PAGE = Path(__file__).parents[3] / "docs/python-production.md"
 both_modes = pytest.mark.parametrize("mode", [[], ["--processes", "2"]], ids=["alone", "supervised"])
 
 
@@ -265,3 +267,26 @@ def test_the_first_process_of_a_container_reaps_what_children_leave_behind(start
     os.kill(pid, SIGKILL)
     program.expect(f"process {pid} was killed by signal 9")
     until(lambda: not Path(f"/proc/{orphan}").exists())
+
+
+def test_the_manifest_of_the_guide_probes_its_command_and_waits_for_its_jobs(broker, fleet, tmp_path):
+    """deploy/tests/test_chart.py gives the manifest to an API server."""
+    page = PAGE.read_text()
+    (manifest,) = re.findall(r"```yaml\n(.*?)```", page, re.DOTALL)
+    (tmp_path / "shop.py").write_text(re.search(r"```python\n(.*?)```", page, re.DOTALL)[1])
+    interpreter, *command = (word.strip('" ') for word in re.search(r"command: \[(.*)]", manifest)[1].split(","))
+    name, port = re.search(r"name: (\w+), containerPort: (\d+)", manifest).groups()
+    paths = dict(re.findall(rf"(\w+)Probe:\n +httpGet: {{path: (\S+), port: {name}}}", manifest))
+    assert (interpreter, len(paths)) == ("python", manifest.count("Probe:"))
+    command[command.index(f"--metrics=0.0.0.0:{port}")] = "--metrics=127.0.0.1:0"
+
+    # The log of a retirement gives the grace period.
+    with python(*command, "--max-jobs=1", brokers=broker.address, cwd=tmp_path) as program:
+        address = metrics_address(program)
+        until(lambda: all(get(address, path)[0] == 200 for path in paths.values()))
+        fleet.tasks("shop")["resize"].send(name="mug.png")
+        grace = number_after(program, "its running jobs have")
+        assert int(re.search(r"terminationGracePeriodSeconds: (\d+)", manifest)[1]) >= grace + EXIT_MARGIN > EXIT_MARGIN
+        broker.signal(SIGKILL)
+        until(lambda: get(address, paths["readiness"])[0] == 503)
+        assert get(address, paths["liveness"])[0] == 200

@@ -37,8 +37,8 @@ class Prometheus:
         reply = json.loads(get(f"http://{self.address}/api/v1/query?query={urllib.parse.quote(expression)}"))
         return [(sample["metric"], float(sample["value"][1])) for sample in reply["data"]["result"]]
 
-    def expect(self, expression, *values):
+    def expect(self, expression, *values, seconds=60):
         def found():
             return sorted(value for _, value in self.query(expression))
 
-        wait_for(lambda: found() == list(values), lambda: f"{expression} is {found()}, not {values}")
+        wait_for(lambda: found() == list(values), lambda: f"{expression} is {found()}, not {values}", seconds)

@@ -237,6 +237,20 @@ def test_threads_share_a_client(flota_brokers, configure):
     connect.assert_called_once_with(namespace="threads")
 
 
+def test_the_backends_fleet_reports_a_hung_task(action, configure):
+    configure(group={"handler_timeout": 0.5, "grace": 0})
+    cure = threading.Event()
+    action.side_effect = lambda context: cure.wait()
+    with worker():
+        assert default_task_backend.fleet.health().is_live
+        act.enqueue()
+        try:
+            health = until(lambda: not (health := default_task_backend.fleet.health()).is_live and health)
+        finally:
+            cure.set()
+    assert "consumer_stuck" in [reason.code for reason in health.reasons]
+
+
 @pytest.mark.parametrize(
     ("params", "text"),
     [

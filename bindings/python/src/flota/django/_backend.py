@@ -54,6 +54,11 @@ class Backend(BaseTaskBackend):
         super().__init__(alias, params)
         self.supports_get_result = self._settings.has_results
 
+    @property
+    def fleet(self) -> flota.Fleet:
+        """The fleet that sends and runs this backend's tasks. Its `health` covers the workers of this process."""
+        return self._settings.fleet
+
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Reports wrong schedules to `manage.py check`."""
         errors: list[checks.CheckMessage] = []

@@ -30,17 +30,17 @@ class Settings:
         with self.at("OPTIONS"):
             options = _expect_dict(params.get("OPTIONS", {}), ("connect", "topic", "group", "queues", "schedules"))
         with self.at("OPTIONS", "connect"):
-            self._fleet = flota.connect(**_expect_dict(options.get("connect", {})))
+            self.fleet = flota.connect(**_expect_dict(options.get("connect", {})))
         self._topic, self._group = self._merge({}, _GROUP_DEFAULTS, options, "OPTIONS")
         with self.at("OPTIONS"):
             # Its notes name the queues that only an `enqueue` has mentioned. It carries no messages.
-            self.directory = TaskQueue(self._fleet, DEFAULT_TASK_QUEUE_NAME, self._topic, self._group)
+            self.directory = TaskQueue(self.fleet, DEFAULT_TASK_QUEUE_NAME, self._topic, self._group)
         self._queues: dict[str, TaskQueue] = {}
         for name, own in self._entries(options, "queues", ("topic", "group")).items():
             topic, group = self._merge(self._topic, self._group, own, "OPTIONS", "queues", name)
             with self.at("OPTIONS", "queues", name):
                 self.expect_allowed(name)
-                self._queues[name] = TaskQueue(self._fleet, name, topic, group)
+                self._queues[name] = TaskQueue(self.fleet, name, topic, group)
         self.schedules = self._entries(options, "schedules", _SCHEDULE_KEYS)
         possible = [self.queue(name) for name in self.listed] or [self.directory, *self._queues.values()]
         self.has_results = any(queue.is_tracked for queue in possible)
@@ -54,7 +54,7 @@ class Settings:
 
     def queue(self, name: str) -> TaskQueue:
         if name not in self._queues:
-            self._queues.setdefault(name, TaskQueue(self._fleet, name, self._topic, self._group))
+            self._queues.setdefault(name, TaskQueue(self.fleet, name, self._topic, self._group))
         return self._queues[name]
 
     def expect_allowed(self, queue: object) -> str:

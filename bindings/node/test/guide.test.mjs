@@ -5,13 +5,16 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync,
 import { tmpdir } from 'node:os';
 import test, { after } from 'node:test';
 
-import { eventually, freePort, node, PACKAGE, start } from './support.mjs';
+import { Reject } from 'flota';
 
-const examplesOf = (page) => readFileSync(`${PACKAGE}/${page}`, 'utf8').match(/(?<=^```[jt]s\n)[^]*?(?=^```)/gm);
-const examples = Object.fromEntries(examplesOf('../../docs/node.md').map((code) => [code.match(/^\/\/ (.*)/)[1], code]));
+import { eventually, examplesOf, filesOf, freePort, node, PACKAGE, start } from './support.mjs';
+
+/** frameworks.nightly.mjs runs these. */
+const RECIPES = ['jobs.service.ts', 'next.config.mjs', 'lib/tasks.js', 'app/resize/route.js'];
+const examples = { ...filesOf('../../docs/node.md'), ...filesOf('../../docs/node-production.md') };
 const cwd = mkdtempSync(`${tmpdir()}/flota-guide-`);
 after(() => rmSync(cwd, { recursive: true }));
-for (const [name, code] of Object.entries(examples)) writeFileSync(`${cwd}/${name}`, code);
+for (const [name, code] of Object.entries(examples)) if (!RECIPES.includes(name)) writeFileSync(`${cwd}/${name}`, code);
 mkdirSync(`${cwd}/node_modules`);
 symlinkSync(PACKAGE, `${cwd}/node_modules/flota`);
 for (const name of ['@types', 'express', 'typescript', 'vitest', 'zod']) {
@@ -27,7 +30,9 @@ async function run(t, command, fleet) {
 const promisedOutput = (name) => examples[name].match(/(?<=console\.log.* \/\/ ).*\n/g).join('');
 
 test('the tests below cover every example', () => {
-  assert.deepEqual(Object.keys(examples), ['first.mjs', 'shop.mjs', 'main.mjs', 'types.mts', 'shop.test.mjs', 'tour.mts']);
+  assert.deepEqual(Object.keys(examples), [
+    'first.mjs', 'shop.mjs', 'main.mjs', 'types.mts', 'shop.test.mjs', 'tour.mts', 'admin.mjs', 'worker.mjs', ...RECIPES,
+  ]);
 });
 
 test('the first program needs no server', async (t) => {
@@ -59,6 +64,33 @@ test('the TypeScript examples compile in strict mode, and print what they say', 
   for (const name of ['types', 'tour']) assert.equal(await run(t, `${name}.mjs`, start(t)), promisedOutput(`${name}.mts`));
 });
 
+test('the administration example replays a dead letter', async (t) => {
+  const fleet = start(t);
+  const tasks = fleet.tasks('shop');
+  let runs = 0;
+  await tasks.task('charge', {}, () => ++runs > 1 || Promise.reject(new Reject('timeout'))).send();
+  tasks.run();
+  await eventually(async () => (await tasks.counts()).dead === 1);
+  assert.equal(await run(t, 'admin.mjs', fleet), promisedOutput('admin.mjs'));
+  await eventually(() => runs === 2);
+});
+
+test("the production worker runs with its manifest's command, serves its probes, and stops on SIGTERM", async (t) => {
+  const manifest = readFileSync(`${PACKAGE}/../../docs/node-production.md`, 'utf8').match(/```yaml[^]*?```/)[0];
+  const [, variable, port] = manifest.match(/name: (\w+), value: "0\.0\.0\.0:(\d+)"/);
+  assert.ok(manifest.includes(`{name: metrics, containerPort: ${port}}`));
+  const paths = manifest.match(/(?<=httpGet: \{path: ).*(?=, port: metrics)/g);
+  assert.equal(paths.length, 3);
+
+  const [fleet, address] = [start(t), `127.0.0.1:${await freePort()}`];
+  const child = node(t, manifest.match(/command: \[node, (.*)\]/)[1].split(', '), fleet, { cwd, env: { [variable]: address } });
+  const sent = await fleet.tasks('shop').task('resize').send({ name: 'a.png' });
+  assert.equal(await sent.result(), '800/a.png');
+  for (const path of [...paths, '/metrics']) await eventually(() => fetch(`http://${address}${path}`).then(({ ok }) => ok));
+  child.kill();
+  assert.equal(await child.ended(), 0);
+});
+
 test("the README's worker handles its task", async (t) => {
   const child = node(t, ['--input-type=module', '-e', examplesOf('README.md')[0]], start(t));
   await eventually(() => child.output === 'billing 7\n');
@@ -67,8 +99,8 @@ test("the README's worker handles its task", async (t) => {
 });
 
 // The other pages have fragments, which use `fleet` and `handle`.
-for (const page of readdirSync(`${PACKAGE}/../../docs`).filter((name) => name.endsWith('.md') && name !== 'node.md')) {
-  for (const code of examplesOf(`../../docs/${page}`) ?? []) {
+for (const page of readdirSync(`${PACKAGE}/../../docs`).filter((name) => name.endsWith('.md') && !name.startsWith('node'))) {
+  for (const code of examplesOf(`../../docs/${page}`)) {
     test(`the example of ${page} runs`, async (t) => {
       const source = encodeURIComponent(`export default async (fleet, handle) => {${code}}`);
       const { default: example } = await import(`data:text/javascript,${source}`);

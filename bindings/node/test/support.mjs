@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { setTimeout } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
@@ -66,6 +67,11 @@ export async function serve(t, handle) {
   await once(server, 'listening');
   return `http://127.0.0.1:${server.address().port}`;
 }
+
+/** Returns the JavaScript and TypeScript examples of a page, whose path is relative to the package. */
+export const examplesOf = (page) => readFileSync(`${PACKAGE}/${page}`, 'utf8').match(/(?<=^```[jt]s\n)[^]*?(?=^```)/gm) ?? [];
+/** Returns the examples of a page by their file names, which are comments in their first lines. */
+export const filesOf = (page) => Object.fromEntries(examplesOf(page).map((code) => [code.match(/^\/\/ (.*)/)[1], code]));
 
 export async function freePort() {
   const probe = createServer().listen(0, '127.0.0.1');

@@ -1,13 +1,15 @@
-// `flota/otel`: a middleware that creates the spans of the Rust client, and propagates their context with the global propagator.
+// `flota/otel`: a middleware that creates the spans of the Rust client, and propagates their context.
 
 import {
-  type Attributes, context, type Link, propagation, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, trace,
+  type Attributes, type Context, context, createTraceState, isSpanContextValid, type Link, propagation, ROOT_CONTEXT, type Span, SpanKind,
+  SpanStatusCode, trace,
 } from '@opentelemetry/api';
 
 import { Ambiguous, BulkError, InvalidInput, NotSent } from './errors';
 import type { Job } from './job';
 import type { Headers, Stored } from './message';
 import type { Outgoing } from './middleware';
+import { addon } from './native';
 import { addTraceHeaders } from './propagation';
 import { explain, Reject } from './verdicts';
 
@@ -15,7 +17,7 @@ const TRACER = 'flota';
 
 /** Runs the handler in the span `handle TOPIC`. Its parent is the sender's span, and never one in which the worker was started. */
 export async function aroundJob(job: Job, next: () => Promise<unknown>): Promise<unknown> {
-  const sender = propagation.extract(ROOT_CONTEXT, job.headers);
+  const sender = extract(job.headers);
   const attributes = {
     ...messaging('handle', 'process', job),
     'messaging.consumer.group.name': job.group,
@@ -44,9 +46,7 @@ export async function aroundSend(message: Outgoing, next: () => Promise<Stored |
   const span = trace.getTracer(TRACER).startSpan(`send ${message.topic}`, options);
   const inside = trace.setSpan(context.active(), span);
   try {
-    const added = {};
-    if (!isTraced) propagation.inject(inside, added);
-    addTraceHeaders(message, added);
+    if (!isTraced) addTraceHeaders(message, inject(inside));
     const stored = await context.with(inside, next);
     if (Array.isArray(stored)) span.setAttribute('messaging.batch.message_count', stored.length);
     else span.setAttribute('messaging.message.id', stored.id);
@@ -71,8 +71,27 @@ function messaging(name: string, type: string, { topic, task }: Pick<Outgoing, '
   };
 }
 
+/** Clients in other languages need the W3C headers, even if the global propagator has another format, as that of Sentry 10 has. */
+function inject(inside: Context): Headers {
+  const headers: Outgoing['headers'] = {};
+  propagation.inject(inside, headers);
+  const span = trace.getSpanContext(inside);
+  if (headers.traceparent !== undefined || span === undefined || !isSpanContextValid(span)) return headers;
+  const tracestate = span.traceState?.serialize();
+  return { ...headers, traceparent: `00-${span.traceId}-${span.spanId}-0${span.traceFlags & 1}`, ...(tracestate && { tracestate }) };
+}
+
+function extract(headers: Headers): Context {
+  const found = propagation.extract(ROOT_CONTEXT, headers);
+  const { traceparent = '', tracestate } = headers;
+  if (trace.getSpanContext(found) !== undefined || !addon.isTraceparent(traceparent)) return found;
+  const [, traceId = '', spanId = '', flags = ''] = traceparent.split('-');
+  const traceState = createTraceState(tracestate);
+  return trace.setSpanContext(found, { traceId, spanId, traceFlags: parseInt(flags, 16), traceState, isRemote: true });
+}
+
 function linksOf({ headers }: { headers: Headers }): Link[] {
-  const sender = trace.getSpanContext(propagation.extract(ROOT_CONTEXT, headers));
+  const sender = trace.getSpanContext(extract(headers));
   return sender === undefined ? [] : [{ context: sender }];
 }
 

@@ -101,3 +101,13 @@ test('a bulk send has one span, an explicit trace is kept, and a failed send is 
   assert.equal(explicit.links[0].context.traceId, TRACE_ID);
   assert.equal(named('send u')[0].attributes['error.type'], 'not_sent');
 });
+
+test('a trace continues through the W3C headers, whatever the global propagator is', async (t) => {
+  const child = script(t, start(t), `
+    new (require('@opentelemetry/sdk-trace-node').NodeTracerProvider)().register({ propagator: null });
+    const topic = connect({ middleware: [require('flota/otel')] }).topic('t');
+    await topic.send('first', { trace: { traceparent: '${TRACEPARENT}', tracestate: 'a=b' } });
+    topic.group('g').run((job) => (job.data === 'first' ? topic.send('second') : process.exit(console.log(JSON.stringify(job.trace)))));`);
+  assert.equal(await child.ended(), 0, child.errors);
+  assert.match(child.output, new RegExp(`"00-${TRACE_ID}-(?!b7ad6b7169203331)[0-9a-f]{16}-01","tracestate":"a=b"`));
+});

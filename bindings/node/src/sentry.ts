@@ -1,7 +1,7 @@
 // `flota/sentry`: a middleware that gives each job its own Sentry scope, continues the sender's trace, and reports failures.
 
 import {
-  captureException, captureMessage, continueTrace, getTraceData, type Scope, startNewTrace, startSpan, withIsolationScope,
+  captureException, captureMessage, continueTrace, getActiveSpan, getTraceData, type Scope, startNewTrace, startSpan, withIsolationScope,
 } from '@sentry/node';
 
 import type { Job } from './job';
@@ -42,7 +42,9 @@ export function aroundSend(message: Outgoing, next: () => Promise<unknown>): Pro
     }
     return next();
   };
-  return startSpan({ name: nameOf(message), op: 'queue.publish', attributes: messaging(message), onlyIfParent: true }, send);
+  // In Sentry 10, the option `onlyIfParent` would also turn off OpenTelemetry within the send.
+  if (getActiveSpan() === undefined) return send();
+  return startSpan({ name: nameOf(message), op: 'queue.publish', attributes: messaging(message) }, send);
 }
 
 /** Reports a dead letter that no captured exception explains, such as one with a bad body or after crashes. */

@@ -38,11 +38,12 @@ export class Outbound {
   send<T extends Stored | Stored[]>(
     { topic, task }: Address, headers: Outgoing['headers'], start: (headers: Outgoing['headers']) => Promise<T>,
   ): Promise<T> {
-    const message = Object.defineProperties({ headers }, { topic: constant(topic), task: constant(task) }) as Outgoing;
+    const message = { topic, task, headers };
     const earlier = this.#lines.get(topic);
     let hasStarted = false;
     let release: (() => void) | undefined = undefined;
-    const result = aroundSend(this.#hooks, Object.seal(message), this.#log, () => {
+    const result = aroundSend(this.#hooks, message, this.#log, () => {
+      if (message.topic !== topic || message.task !== task) throw invalid('not sent: aroundSend may change only the headers');
       const final = isRecord(message.headers) ? { ...message.headers } : message.headers;
       const begin = (): Promise<T> => ((hasStarted = true), release?.(), start(final));
       return earlier === undefined ? begin() : earlier.then(begin);
@@ -76,6 +77,7 @@ export class Outbound {
 
 /** Copies the options of a send. A valid `trace` becomes headers, so that hooks see it. The bridge refuses a wrong one. */
 export function copyOptions(options: MessageOptions | undefined): Copied {
+  if (options === undefined) return { headers: {} };
   const { headers = {}, trace = {} } = expectOptions(options);
   if (!isRecord(headers)) throw invalid(`the option headers must be an object of strings, not ${describe(headers)}`);
   const isValid = isRecord(trace) && definedEntries(trace).every(([name, value]) => {
@@ -87,8 +89,4 @@ export function copyOptions(options: MessageOptions | undefined): Copied {
 
 function definedEntries(headers: Headers): [string, string | undefined][] {
   return Object.entries(headers).filter(([, value]) => value !== undefined);
-}
-
-function constant(value: unknown): PropertyDescriptor {
-  return { value, enumerable: true };
 }

@@ -10,7 +10,7 @@ import { type Event, Kind } from './events';
 import { noteRefusal, waitingStreams } from './exit';
 import type { MessageOptions, Stored } from './message';
 import { type Body, checked, type Destination } from './native';
-import { describe, encodeOptions } from './options';
+import { describe, encodeOptions, isRecord } from './options';
 import { type Address, type Copied, copyOptions } from './outbound';
 
 /** The options of all messages, or a function that returns those of each. */
@@ -90,7 +90,11 @@ export class Sender<T, Options extends MessageOptions> {
   #wrap(address: Address, body: Body, options: Options | undefined): Promise<Stored> {
     // The caller may reuse its buffer and its options while a hook waits.
     const [kept, own] = [typeof body === 'string' ? body : Buffer.from(body), refusable(() => copyOptions(options))];
-    return this.#client.outbound.send(address, own.headers, async (headers) => toStored(await this.#start(kept, { ...own, headers })));
+    return this.#client.outbound.send(address, own.headers, async (headers) => {
+      // Encoding empty options would cost more than the rest of the middleware.
+      const isPlain = options === undefined && isRecord(headers) && Object.keys(headers).length === 0;
+      return toStored(await this.#start(kept, isPlain ? undefined : { ...own, headers }));
+    });
   }
 
   #start(body: Body, options: MessageOptions | undefined): Promise<Event> {

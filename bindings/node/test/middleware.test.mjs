@@ -112,7 +112,6 @@ test('aroundSend changes the headers of every kind of send, and wraps a bulk sen
   const seen = [];
   const aroundSend = (message, next) => {
     seen.push({ ...message.headers });
-    assert.throws(() => (message.topic = 'other'), TypeError);
     message.headers = { ...message.headers, secret: undefined, tenant: 'acme' };
     return next();
   };
@@ -130,11 +129,12 @@ test('aroundSend changes the headers of every kind of send, and wraps a bulk sen
   );
 });
 
-test('wrong options and wrong headers of a middleware are refused', async (t) => {
-  const aroundSend = (message, next) => (message.headers.bad && (message.headers.bad = 7), next());
+test("wrong options, and a middleware's wrong changes, are refused", async (t) => {
+  const changes = { number: { headers: { n: 7 } }, none: { headers: null }, topic: { topic: 'other' } };
+  const aroundSend = (message, next) => (Object.assign(message, changes[message.headers.change]), next());
   const topic = start(t, { middleware: [{ aroundSend }] }).topic('t');
-  const wrong = ['x', { headers: new Map() }, { trace: { traceparent: 'x' } }, { trace: 1 }, { headers: { bad: 'x' } }, { kye: 1 }];
-  for (const options of wrong) {
+  const wrong = ['x', { headers: new Map() }, { trace: { traceparent: 'x' } }, { trace: 1 }, { kye: 1 }];
+  for (const options of [...wrong, ...Object.keys(changes).map((change) => ({ headers: { change } }))]) {
     await assert.rejects(topic.send(1, options), failure(InvalidInput, 'invalid_input'));
     await assert.rejects(topic.sendAll([1], options), failure(InvalidInput, 'invalid_input'));
   }

@@ -1,6 +1,6 @@
 // The message that the handler of a group or a task receives.
 
-import { invalid } from './errors';
+import { type Aborted, invalid } from './errors';
 import type { Call } from './handlers';
 import { type HeaderPairs, Message } from './message';
 import { describe, type Duration } from './options';
@@ -66,6 +66,15 @@ export class Job<T = unknown> extends Message<T> {
   /** @internal */
   get isSnoozed(): boolean {
     return this.#call.isSnoozed;
+  }
+
+  /**
+   * Whether a handler that throws this only obeys a stop or a cancellation. Node's own `AbortError` has the reason as its cause.
+   * @internal
+   */
+  isObeying(error: unknown): boolean {
+    const reason = this.signal.reason as Aborted | undefined;
+    return reason !== undefined && reason.code !== 'handler_timeout' && [error, (error as Error | undefined)?.cause].includes(reason);
   }
 
   /** Sets the progress in the job's status, from 0 to 100. It is stored once a second, for a task or with the option `track`. */

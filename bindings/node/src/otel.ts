@@ -30,6 +30,7 @@ export async function aroundJob(job: Job, next: () => Promise<unknown>): Promise
   try {
     return await context.with(trace.setSpan(sender, span), next);
   } catch (error) {
+    if (job.isObeying(error)) throw error;
     const { reason, verdict } = explain(error);
     if (error instanceof Error && verdict !== error) span.recordException(error);
     fail(span, verdict instanceof Reject ? 'reject' : 'retry', reason);

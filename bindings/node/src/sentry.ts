@@ -15,7 +15,7 @@ type Attempt = Pick<Outcome, 'topic' | 'group' | 'task' | 'id' | 'attempt'>;
 const explained = new Set<string>();
 const MAX_EXPLAINED = 20_000;
 
-/** Runs the handler in its own scope and span, and captures its error unless that is a `Retry`. */
+/** Runs the handler in its own scope and span, and captures its error unless that is a `Retry` or obeys a stop or a cancellation. */
 export function aroundJob(job: Job, next: () => Promise<unknown>): Promise<unknown> {
   const { 'sentry-trace': sentryTrace, baggage } = job.headers;
   const attributes = { ...messaging(job), 'messaging.message.id': job.id, 'messaging.message.retry.count': job.attempt - 1 };
@@ -23,7 +23,7 @@ export function aroundJob(job: Job, next: () => Promise<unknown>): Promise<unkno
     try {
       return await next();
     } catch (error) {
-      if (!(explain(error).verdict instanceof Retry)) capture(job, error);
+      if (!(explain(error).verdict instanceof Retry) && !job.isObeying(error)) capture(job, error);
       throw error;
     }
   });

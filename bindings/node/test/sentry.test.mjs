@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import test, { beforeEach } from 'node:test';
-import { setImmediate } from 'node:timers/promises';
+import { setImmediate, setTimeout } from 'node:timers/promises';
 
 import { context, propagation } from '@opentelemetry/api';
 import { NodeTracerProvider } from '@opentelemetry/sdk-trace-node';
@@ -9,7 +9,7 @@ import { Retry } from 'flota';
 import * as otel from 'flota/otel';
 import * as sentry from 'flota/sentry';
 
-import { eventually, numbers, QUICK_RETRY, receive, serve, start } from './support.mjs';
+import { eventually, gate, numbers, QUICK_RETRY, receive, serve, start } from './support.mjs';
 
 let events = [];
 const transport = () => ({
@@ -54,6 +54,21 @@ test('a Retry is no event, even as a cause', async (t) => {
   fleet.topic('t').group('g', { retry: QUICK_RETRY }).run(({ attempt }) => attempt > 3 || Promise.reject(errors[attempt - 1]));
   await fleet.topic('t').send(1);
   assert.deepEqual((await captured(fleet, 1)).map(textOf), ['real']);
+});
+
+test('a timeout is an event, but obeying a cancellation or a stop is none', async (t) => {
+  const fleet = start(t, { middleware: [sentry] });
+  const begin = async (name, options) => {
+    const [tasks, running] = [fleet.tasks(name, { maxDeliveries: 1, grace: 1, ...options }), gate()];
+    const sent = await tasks.task(name, {}, (_, { signal }) => (running.open(), setTimeout(3600_000, null, { signal }))).send();
+    const runner = tasks.run();
+    await running;
+    return { tasks, sent, runner };
+  };
+  const [cancelled, stopped] = [await begin('cancelled'), await begin('stopped', { maxDeliveries: 5 })];
+  await Promise.all([cancelled.sent.cancel(), stopped.runner.stop(), cancelled.tasks.wait(cancelled.sent.id)]);
+  await begin('slow', { handlerTimeout: 500 });
+  assert.deepEqual((await captured(fleet, 1)).map((event) => event.transaction), ['slow']);
 });
 
 test('a dead letter that no exception explains is one event', async (t) => {

@@ -11,8 +11,11 @@ import { explain, Retry } from './verdicts';
 
 type Attempt = Pick<Outcome, 'topic' | 'group' | 'task' | 'id' | 'attempt'>;
 
-/** The attempts whose exception is captured, until their outcomes arrive. Outcomes can be lost, so the oldest make room. */
-const explained = new Set<string>();
+/**
+ * Counts the captured exceptions of each attempt until its outcome arrives. The entries of an existing stream may all have the empty
+ * id. Outcomes can be lost, so the oldest keys make room.
+ */
+const explained = new Map<string, number>();
 const MAX_EXPLAINED = 20_000;
 
 /** Runs the handler in its own scope and span, and captures its error unless that is a `Retry` or obeys a stop or a cancellation. */
@@ -49,7 +52,7 @@ export function aroundSend(message: Outgoing, next: () => Promise<unknown>): Pro
 
 /** Reports a dead letter that no captured exception explains, such as one with a bad body or after crashes. */
 export function onOutcome(outcome: Outcome): void {
-  if (outcome.state === 'done' || explained.delete(keyOf(outcome)) || outcome.state !== 'dead') return;
+  if (outcome.state === 'done' || takeExplanation(keyOf(outcome)) || outcome.state !== 'dead') return;
   withIsolationScope((scope) => {
     label(scope, outcome);
     // The id keeps Sentry from dropping consecutive reports as duplicates, and the fingerprint groups them.
@@ -61,8 +64,15 @@ export function onOutcome(outcome: Outcome): void {
 
 function capture(job: Job, error: unknown): void {
   captureException(error, { mechanism: { type: 'flota', handled: false } });
-  explained.add(keyOf(job));
-  if (explained.size > MAX_EXPLAINED) explained.delete(explained.values().next().value!);
+  explained.set(keyOf(job), (explained.get(keyOf(job)) ?? 0) + 1);
+  if (explained.size > MAX_EXPLAINED) explained.delete(explained.keys().next().value!);
+}
+
+function takeExplanation(key: string): boolean {
+  const count = explained.get(key) ?? 0;
+  if (count > 1) explained.set(key, count - 1);
+  else explained.delete(key);
+  return count > 0;
 }
 
 function label(scope: Scope, job: Attempt): void {
@@ -79,6 +89,6 @@ function nameOf({ topic, task }: Pick<Outgoing, 'topic' | 'task'>): string {
   return task ?? topic;
 }
 
-function keyOf({ topic, group, id, attempt }: Attempt): string {
-  return `${topic} ${group} ${id} ${attempt}`;
+function keyOf({ group, id, attempt }: Attempt): string {
+  return `${group} ${id} ${attempt}`;
 }

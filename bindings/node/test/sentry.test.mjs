@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { createConnection } from 'node:net';
 import test, { beforeEach } from 'node:test';
 import { setImmediate, setTimeout } from 'node:timers/promises';
 
@@ -80,6 +81,19 @@ test('a dead letter that no exception explains is one event', async (t) => {
   assert.equal(events.length, 3);
   for (const { id } of garbled) assert.match(reports[id], /is a dead letter: the body is not JSON/);
   assert.match(reports[exhausted.id], /is a dead letter: busy/);
+});
+
+test("the failures of an existing stream's entries, which have no ids, are one event each", async (t) => {
+  const fleet = start(t, { middleware: [sentry] });
+  const add = (value) => ['*5', '$4', 'XADD', '$3', 'a:b', '$1', '*', '$1', 'x', '$1', value, ''].join('\r\n');
+  const [host, port] = fleet.addresses[0].split(':');
+  createConnection(port, host).end(add(1) + add(2)).resume();
+  const both = gate();
+  fleet.stream('a:b').group('g', { maxDeliveries: 1 }).run(async ({ data }) => {
+    await (data.x === '1' ? both : both.open());
+    throw new Error(data.x);
+  });
+  assert.deepEqual((await captured(fleet, 2)).map(textOf).sort(), ['1', '2']);
 });
 
 test("no job's user, tags, breadcrumbs or trace reach another job or the process", async (t) => {

@@ -500,13 +500,15 @@ impl Consumer {
 
     fn report_deaths(&mut self, entries: View<'_>, details: Option<&View<'_>>, cx: &mut Cx<'_>) {
         let details = details.and_then(|details| details.items()).into_iter().flatten();
+        let is_unreported = cx.mutant(Mutant::CrashHasNoOutcome);
         let warning = |(entry, details): (View<'_>, View<'_>)| {
             let mut parts = details.items()?;
             let id = parts.next()?.as_bytes();
             let name = JobName::new(id, StreamId::parse(entry.as_bytes()?)?);
             let attempts = u32::try_from(parts.next()?.as_int()?).unwrap_or(u32::MAX);
             let mut outcome = self.outcomes.draft_of(id, parts.next().and_then(|task| task.as_bytes()));
-            self.outcomes.confirm(outcome.conclude(attempts, &Verdict::Reject { reason: "deliveries".into() }, true));
+            let outcome = outcome.conclude(attempts, &Verdict::Reject { reason: "deliveries".into() }, true);
+            self.outcomes.confirm(outcome.filter(|_| !is_unreported));
             let reason = "deliveries: its last consumer crashed, or stopped without settling it";
             Some(self.dead_letter_warning(&name, attempts, reason, true))
         };

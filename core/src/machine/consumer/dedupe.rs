@@ -373,7 +373,7 @@ impl Consumer {
         if expired {
             self.report_expired(1, cx);
             held.outcome.skip(EXPIRED);
-        } else {
+        } else if !cx.mutant(Mutant::DuplicateHasOutcome) {
             // The other copy has the outcome.
             held.outcome = Draft::default();
         }

@@ -40,6 +40,7 @@ fn application_of(plan: Plan) -> Apps {
         oracles::a_unique_task_succeeds_once(&plan, &ledger);
         oracles::no_handler_runs_too_often(&plan, &ledger);
         oracles::only_bad_jobs_become_dead_letters(&plan, &ledger, &env);
+        oracles::outcomes_agree_with_the_ledger(&plan, &ledger, &env);
         oracles::each_task_has_its_final_status(&plan, &ledger, &client).await;
         Ok(())
     })
@@ -149,6 +150,16 @@ mod mutants {
     #[test]
     fn postponing_that_uses_an_attempt_is_caught() {
         assert_caught(Mutant::PostponingUsesAttempt, application, "lost attempts before its first run");
+    }
+
+    #[test]
+    fn a_duplicate_with_an_outcome_is_caught() {
+        assert_caught(Mutant::DuplicateHasOutcome, application, "done more often than it has succeeded");
+    }
+
+    #[test]
+    fn a_crashing_job_without_an_outcome_is_caught() {
+        assert_caught(Mutant::CrashHasNoOutcome, application, "has no outcome");
     }
 
     #[test]

@@ -13,6 +13,8 @@ const DEFAULT_TASK_ATTEMPTS: u32 = 20;
 const LEASE_TICK_MS: u64 = 3_000;
 /// In a failover, the old primary accepts settlements for this long, and then discards them.
 const FAILOVER_MS: u64 = 11_000;
+/// A broker confirms a settlement within this time.
+const REPORT_MS: u64 = 500;
 /// After a failover, the producer may store a second copy of what it has sent within this time before.
 const RESEND_MS: u64 = 5_000;
 
@@ -63,6 +65,48 @@ pub(super) async fn each_task_has_its_final_status(plan: &Plan, ledger: &Ledger,
             _ => false,
         };
         assert!(is_right, "{job:?} has the status {status:?}: {runs:?}");
+    }
+}
+
+/// An outcome stands for a run, a postponement or a dead letter. Only a crash or a failover loses one.
+pub(super) fn outcomes_agree_with_the_ledger(plan: &Plan, ledger: &Ledger, env: &Env) {
+    let crashes = crash_times(plan, ledger);
+    let (histories, outcomes) = (ledger.jobs(), ledger.outcomes());
+    let count = |id: &str, state: &str, attempt: Option<u32>| {
+        let of_job = outcomes.iter().filter(|outcome| outcome.id == id && outcome.state == state);
+        of_job.filter(|outcome| attempt.is_none_or(|attempt| outcome.attempt == attempt)).count()
+    };
+    let mut successes: BTreeMap<String, usize> = BTreeMap::new();
+    for (job, run) in
+        plan.jobs.iter().zip(histories.iter()).flat_map(|(job, of)| of.runs.iter().map(move |run| (job, run)))
+    {
+        let (id, has_succeeded) = (run.id.to_string(), run.end == Some(Fate::Succeeds));
+        let state = if has_succeeded {
+            "done"
+        } else if run.is_last {
+            "dead"
+        } else {
+            "retrying"
+        };
+        let may_be_lost = crashes.iter().any(|at_ms| (run.at_ms..run.at_ms + job.takes_ms + REPORT_MS).contains(at_ms));
+        let is_due = has_counted(plan, job, run) && !may_be_lost;
+        assert!(!is_due || count(&id, state, Some(run.attempt)) > 0, "{job:?} has no outcome {state} for {run:?}");
+        *successes.entry(id).or_default() += usize::from(has_succeeded);
+    }
+    for outcome in outcomes.iter() {
+        let most = successes.get(&outcome.id).copied().unwrap_or(0);
+        assert!(count(&outcome.id, "done", None) <= most, "{outcome:?} is done more often than it has succeeded");
+        assert_eq!(outcome.task.is_some(), outcome.topic() == SET, "{outcome:?}");
+    }
+    let topics = Queue::ALL.iter().map(|queue| format!("{queue:?}")).chain([SET.into()]);
+    for topic in topics.filter(|_| plan.time_of(Step::FailOver).is_none()) {
+        let letters = env.dead_letters(&topic);
+        let reported = outcomes.iter().filter(|outcome| outcome.topic() == topic && outcome.state == "dead").count();
+        assert!(reported <= letters.len(), "{topic} has {reported} outcomes dead for {letters:?}");
+        let crashed = letters.iter().filter(|letter| letter.reason().is_some_and(|reason| reason == "deliveries"));
+        for letter in crashed {
+            assert!(count(letter.id(), "dead", None) > 0, "{letter:?} has no outcome");
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
+use flota_core::driver::JobOutcome;
 use flota_core::driver::app::{Client, Group, HandlerResult, Job, MessageId, Order, Topic, Verdict, Worker};
 use flota_sim::apps::Env;
 use tokio::time::sleep;
@@ -16,6 +17,7 @@ const GRACE_MS: u64 = 1_000;
 #[derive(Clone)]
 pub(super) struct Ledger {
     jobs: Arc<Mutex<Vec<History>>>,
+    outcomes: Arc<Mutex<Vec<JobOutcome>>>,
     began: Arc<OnceLock<Duration>>,
 }
 
@@ -30,6 +32,7 @@ pub(super) struct History {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
+    pub(super) id: MessageId,
     pub(super) at_ms: u64,
     pub(super) attempt: u32,
     pub(super) is_last: bool,
@@ -41,7 +44,11 @@ pub(super) struct Run {
 
 impl Ledger {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self { jobs: Arc::new(Mutex::new(vec![History::default(); plan.jobs.len()])), began: Arc::default() }
+        Self {
+            jobs: Arc::new(Mutex::new(vec![History::default(); plan.jobs.len()])),
+            outcomes: Arc::default(),
+            began: Arc::default(),
+        }
     }
 
     pub(super) fn begin(&self, env: &Env) {
@@ -50,6 +57,10 @@ impl Ledger {
 
     pub(super) fn jobs(&self) -> MutexGuard<'_, Vec<History>> {
         self.jobs.lock().unwrap()
+    }
+
+    pub(super) fn outcomes(&self) -> MutexGuard<'_, Vec<JobOutcome>> {
+        self.outcomes.lock().unwrap()
     }
 
     pub(super) fn on_sent(&self, number: usize, env: &Env) {
@@ -71,6 +82,8 @@ pub(super) struct Process {
 }
 
 pub(super) async fn run(plan: Arc<Plan>, ledger: Ledger, client: Client, env: Env) -> HandlerResult {
+    let listener = ledger.clone();
+    client.on_outcomes(move |outcomes| listener.outcomes().extend_from_slice(outcomes));
     let process = Process { plan, ledger, grace_end_ms: Arc::default(), env };
     let Process { plan, ledger, grace_end_ms, env } = &process;
     let handler = async |job: Job| handle(job.text().unwrap().parse().unwrap(), &job, &process).await;
@@ -110,6 +123,7 @@ pub(super) async fn handle(number: usize, job: &Job, process: &Process) -> Verdi
     let Process { plan, ledger, grace_end_ms, env } = process;
     let planned = plan.jobs[number];
     let run = Run {
+        id: job.message_id().unwrap(),
         at_ms: ledger.now_ms(env),
         attempt: job.attempt(),
         is_last: job.is_last_attempt(),

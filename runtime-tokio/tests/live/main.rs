@@ -53,6 +53,8 @@ mod messages;
 mod metrics;
 mod modules;
 mod names;
+#[cfg(feature = "lists")]
+mod outcomes;
 mod oversized;
 mod pipelining;
 mod rate;

@@ -53,6 +53,28 @@ async fn counters_of_several_clients_equal_the_outcomes() {
     assert_eq!(servers.iter().map(|server| server.count(&["XLEN", "stream:topic:orders:dlq"])).sum::<u64>(), 4);
 }
 
+#[cfg(feature = "serde")]
+#[tokio::test]
+async fn each_task_counts_its_outcomes_from_zero() {
+    let Some(recorded) = Recorded::start() else { return };
+    let servers = Redis::several(1, &[]);
+    let tasks = client_of(&servers).await.tasks("shop").with_group(|group| group.retry(MILLISECOND, MILLISECOND));
+    let task = |name| flota_tokio::Task::<serde_json::Value, ()>::new(name).max_deliveries(3);
+    let handler = |arguments: serde_json::Value, _: Job| async move {
+        if arguments["fails"] == true { Err(std::io::Error::other("declined")) } else { Ok(()) }
+    };
+    tokio::spawn(tasks.clone().handler(task("charge"), handler).handler(task("idle"), handler).run());
+    for fails in [false, false, false, true] {
+        tasks.send(task("charge"), &serde_json::json!({ "fails": fails })).await.unwrap();
+    }
+    for (task, state, count) in
+        [("charge", "done", 3), ("charge", "retrying", 2), ("charge", "dead", 1), ("idle", "dead", 0)]
+    {
+        let labels = format!(r#"{{topic="shop",task="{task}",state="{state}"}}"#);
+        recorded.until("flota_task_outcomes_total", &labels, count).await;
+    }
+}
+
 #[tokio::test]
 async fn a_busy_series_samples_its_histogram_but_not_its_counters() {
     let Some(recorded) = Recorded::start() else { return };

@@ -29,7 +29,7 @@ function* packageFacts(folder) {
   function* typeFacts(name, union, isDeclaration = false) {
     yield `${name} exists`;
     for (const type of union.isUnion() ? union.types : [union]) {
-      const isAnonymous = type.objectFlags & ts.ObjectFlags.Anonymous && !type.aliasSymbol;
+      const isAnonymous = type.objectFlags & ts.ObjectFlags.Mapped || (type.objectFlags & ts.ObjectFlags.Anonymous && !type.aliasSymbol);
       if (isAnonymous || (isDeclaration && type.flags & (ts.TypeFlags.Object | ts.TypeFlags.Intersection))) yield* objectFacts(name, type);
       else yield `${name} may be ${checker.typeToString(type, undefined, ts.TypeFormatFlags.NoTruncation)}`;
     }

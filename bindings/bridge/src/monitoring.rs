@@ -6,6 +6,8 @@ mod process;
 mod registry;
 mod series;
 mod server;
+#[cfg(test)]
+mod tests;
 
 use std::thread::JoinHandle;
 

@@ -15,6 +15,8 @@ import { connect } from 'flota';
  * @property {boolean} [track]
  * @property {boolean} [hasResults] Makes each handler return a number.
  * @property {number} [tasks] Makes Flota spread the jobs over this many tasks, instead of using a plain handler.
+ * @property {keyof typeof MIDDLEWARE} [middleware]
+ * @property {'off' | 'read'} [metrics] By default, they are recorded and nothing reads them.
  */
 /**
  * @typedef {object} Library
@@ -25,19 +27,27 @@ import { connect } from 'flota';
  */
 
 const [name, port, json] = process.argv.slice(2);
-const { kind, concurrency, count, track, hasResults, tasks } = /** @type {Workload} */ (JSON.parse(String(json)));
+const { kind, concurrency, count, track, hasResults, tasks, middleware, metrics } = /** @type {Workload} */ (JSON.parse(String(json)));
 const requirePeer = createRequire(new URL('../../../benches/peers/node/', import.meta.url));
 /** 1 KiB as JSON. @type {{ id: number }} */
 const BODY = requirePeer('../order.json');
 const BULK = 1000;
+const SCRAPE_MS = 250;
 /** The time for which a job of the workload `cpu` waits. */
 const JOB_MS = 20;
+/** @type {Record<'around' | 'all', import('flota').Middleware>} */
+const MIDDLEWARE = {
+  around: { aroundJob: (_, next) => next() },
+  all: { aroundJob: (_, next) => next(), aroundSend: (_, next) => next(), onOutcome: () => undefined },
+};
 
 /** @returns {Library} */
 function flota() {
-  const fleet = connect(`127.0.0.1:${port}`, { logger: ({ level, code, message }) => {
+  if (metrics === 'off') process.env._FLOTA_NO_METRICS = '1';
+  const fleet = connect(`127.0.0.1:${port}`, { middleware: middleware ? [MIDDLEWARE[middleware]] : [], logger: ({ level, code, message }) => {
     if (level !== 'info' && code !== 'risky_setting') console.error(message);
   } });
+  if (metrics === 'read') setInterval(() => void fleet.metrics().catch(() => undefined), SCRAPE_MS).unref();
   if (tasks !== undefined) return flotaTasks(fleet, tasks);
   const topic = fleet.topic('bench', { parse: (body) => /** @type {typeof BODY} */ (body) });
   return {

@@ -4,7 +4,7 @@
 //
 // Each measurement has a new process and a new server, which share all cores. The libraries take turns to go first.
 // Build the package, put `flota-benches` in PATH, and keep the machine idle. --millions is the number of jobs in the memory
-// row, and --quick uses so few jobs that it only tests the benchmark. A ROW is a key of `ROWS`, `tasks` or `memory`.
+// row, and --quick uses so few jobs that it only tests the benchmark. A ROW is a key of `ROWS` or `VARIANTS`, or `memory`.
 
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -40,18 +40,39 @@ const ROWS = {
   'bulk-far': { title: 'Sends in bulks of 1,000, 1 ms away', kind: 'bulk', concurrency: 1, counts: [80_000, 16_000, 50_000], far: true },
 };
 const LIBRARIES = ['Flota', 'BullMQ', 'bee-queue'];
-/** The row `tasks` measures these in each round, and compares the pairs below. */
-const TASK_TURNS = {
-  hundred: { library: 'Flota', count: 60_000, tasks: 100 },
-  one: { library: 'Flota', count: 60_000, tasks: 1 },
-  plain: { library: 'Flota', count: 60_000 },
-  BullMQ: { library: 'BullMQ', count: 16_000 },
+const WITH_RESULTS = { track: true, hasResults: true };
+/**
+ * Each of these rows measures its turns in each round, and compares the pairs.
+ * @type {Record<string, { turns: Record<string, Partial<Workload> & { library?: string, count: number }>, pairs: [string, string, string][] }>}
+ */
+const VARIANTS = {
+  tasks: {
+    turns: {
+      hundred: { ...WITH_RESULTS, count: 60_000, tasks: 100 },
+      one: { ...WITH_RESULTS, count: 60_000, tasks: 1 },
+      plain: { ...WITH_RESULTS, count: 60_000 },
+      BullMQ: { ...WITH_RESULTS, count: 16_000, library: 'BullMQ' },
+    },
+    pairs: [
+      ['one', 'BullMQ', 'Tasks with results, concurrency 64 / BullMQ'],
+      ['one', 'plain', 'Tasks with results, concurrency 64 / a plain handler with `track`'],
+      ['hundred', 'one', '100 tasks in one set, concurrency 64 / one task'],
+    ],
+  },
+  observed: {
+    turns: {
+      off: { count: 200_000, metrics: 'off' },
+      metrics: { count: 200_000, metrics: 'read' },
+      around: { count: 200_000, metrics: 'read', middleware: 'around' },
+      all: { count: 200_000, metrics: 'read', middleware: 'all' },
+    },
+    pairs: [
+      ['metrics', 'off', 'Jobs with metrics, concurrency 64 / without'],
+      ['around', 'metrics', 'Jobs with an empty `aroundJob`, concurrency 64 / without'],
+      ['all', 'metrics', 'Jobs with `onOutcome` as well, concurrency 64 / neither'],
+    ],
+  },
 };
-const TASK_PAIRS = /** @type {const} */ ([
-  ['one', 'BullMQ', 'Tasks with results, concurrency 64 / BullMQ'],
-  ['one', 'plain', 'Tasks with results, concurrency 64 / a plain handler with `track`'],
-  ['hundred', 'one', '100 tasks in one set, concurrency 64 / one task'],
-]);
 const QUICK_COUNT = 2000;
 /** A rewrite of the append-only file would slow down only the libraries that store the most messages in their second. */
 const PERSISTENCE = ['--appendonly', 'yes', '--auto-aof-rewrite-percentage', '0'];
@@ -115,21 +136,21 @@ for (const [row, { title, counts, ...workload }] of Object.entries(ROWS).filter(
     report({ row: `${row}-${library}-aof`, title: `${title} / ${library}`, unit, note: 'appendonly yes' }, ours?.results ?? [], results);
   }
 }
-if (isChosen('tasks')) {
-  const turns = Object.entries(TASK_TURNS).map(([name, turn]) => ({ name, turn, results: /** @type {number[]} */ ([]) }));
+for (const [row, variants] of Object.entries(VARIANTS).filter(([row]) => isChosen(row))) {
+  const turns = Object.entries(variants.turns).map(([name, turn]) => ({ name, turn, results: /** @type {number[]} */ ([]) }));
   for (let round = 0; round < Number(rounds); round++) {
-    for (const { turn: { library, ...workload }, results } of turns.reverse()) {
-      results.push(await measure(library, { kind: 'jobs', concurrency: 64, track: true, hasResults: true, ...workload }));
+    for (const { turn: { library = 'Flota', ...workload }, results } of turns.reverse()) {
+      results.push(await measure(library, { kind: 'jobs', concurrency: 64, ...workload }));
     }
   }
   const resultsOf = (/** @type {string} */ name) => turns.find((turn) => turn.name === name)?.results ?? [];
-  for (const [ours, theirs, title] of TASK_PAIRS) {
-    report({ row: `tasks-${ours}-${theirs}-aof`, title, unit: 'per_second', note: 'appendonly yes' }, resultsOf(ours), resultsOf(theirs));
+  for (const [ours, theirs, title] of variants.pairs) {
+    report({ row: `${row}-${ours}-${theirs}-aof`, title, unit: 'per_second', note: 'appendonly yes' }, resultsOf(ours), resultsOf(theirs));
   }
 }
 if (isChosen('memory')) {
   const count = quick ? QUICK_COUNT : Number(millions) * 1e6;
-  const sizes = await measure('Flota', { kind: 'memory', concurrency: 64, count });
-  const title = `Memory after ${count.toLocaleString('en')} jobs / after a tenth`;
+  const sizes = await measure('Flota', { kind: 'memory', concurrency: 64, count, metrics: 'read', middleware: 'all' });
+  const title = `Memory with metrics and middleware after ${count.toLocaleString('en')} jobs / after a tenth`;
   report({ row: 'memory', title, unit: 'mebibytes' }, [sizes[9]], [sizes[0]]);
 }

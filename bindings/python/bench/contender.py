@@ -5,6 +5,7 @@ The peers use hiredis, and the asynchronous contenders use uvloop. A process imp
 """
 
 import asyncio
+import contextlib
 import itertools
 import json
 import logging
@@ -17,9 +18,12 @@ import time
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import uvloop
+
+if TYPE_CHECKING:
+    import flota
 
 Body = dict[str, Any]
 
@@ -32,6 +36,7 @@ JOB_SECONDS = 0.02
 # The memory workload sends this part of each bulk one at a time, and limits its backlog.
 SINGLE_SENDS = 100
 MAX_BACKLOG = 20_000
+SCRAPE_SECONDS = 0.25
 
 
 class Workload:
@@ -121,10 +126,45 @@ def resident_mib() -> float:
     return int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE / 2**20
 
 
-def run_flota(url: str, work: Workload) -> None:
+class Around:
+    @contextlib.contextmanager
+    def around_job(self, job: object) -> Iterator[None]:
+        yield
+
+
+class AllHooks(Around):
+    @contextlib.contextmanager
+    def around_send(self, message: object) -> Iterator[None]:
+        yield
+
+    def on_outcome(self, outcome: object) -> None:
+        pass
+
+
+def connect(url: str, middleware: list[Any] | None) -> "flota.Fleet":
+    """With a list of middleware, which may be empty, a thread also reads the metrics."""
     import flota
 
-    with flota.connect(url) as fleet:
+    def scrape() -> None:
+        with contextlib.suppress(flota.FlotaError):
+            while fleet.metrics():
+                time.sleep(SCRAPE_SECONDS)
+
+    fleet = flota.connect(url, middleware=middleware or [])
+    if middleware is not None:
+        threading.Thread(target=scrape, daemon=True).start()
+    return fleet
+
+
+def run_without_metrics(url: str, work: Workload) -> None:
+    os.environ["_FLOTA_NO_METRICS"] = "1"
+    uvloop.run(run_flota_async(url, work))
+
+
+def run_flota(url: str, work: Workload, middleware: list[Any] | None = None) -> None:
+    import flota
+
+    with connect(url, middleware) as fleet:
         topic, done = fleet.topic("bench"), threading.Event()
         work.on_done = done.set
 
@@ -150,10 +190,10 @@ def run_flota(url: str, work: Workload) -> None:
                 done.wait()
 
 
-async def run_flota_async(url: str, work: Workload) -> None:
+async def run_flota_async(url: str, work: Workload, middleware: list[Any] | None = None) -> None:
     import flota
 
-    async with flota.connect(url) as fleet:
+    async with connect(url, middleware) as fleet:
         topic, done = fleet.topic("bench"), asyncio.Event()
         work.on_done = done.set
 
@@ -328,6 +368,12 @@ def run_celery(url: str, work: Workload) -> None:
 LIBRARIES: dict[str, Callable[[str, Workload], None]] = {
     "Flota": run_flota,
     "Flota-async": lambda url, work: uvloop.run(run_flota_async(url, work)),
+    "no metrics": run_without_metrics,
+    "metrics": lambda url, work: uvloop.run(run_flota_async(url, work, [])),
+    "no middleware": lambda url, work: uvloop.run(run_flota_async(url, work, [])),
+    "around": lambda url, work: uvloop.run(run_flota_async(url, work, [Around()])),
+    "all hooks": lambda url, work: uvloop.run(run_flota_async(url, work, [AllHooks()])),
+    "all hooks on threads": lambda url, work: run_flota(url, work, [AllHooks()]),
     "one task": lambda url, work: uvloop.run(run_flota_tasks(url, work, 1)),
     "100 tasks": lambda url, work: uvloop.run(run_flota_tasks(url, work, 100)),
     "task on threads": lambda url, work: uvloop.run(run_flota_tasks(url, work, 1, on_threads=True)),

@@ -38,6 +38,7 @@ def fastest(flota: int, chasquimq: int, blitzq: int, **others: int) -> dict[str,
 
 
 TASKS = 40_000
+MANY = 200_000
 ROWS = {
     "jobs-1": Row("Async jobs, concurrency 1", "jobs", 1, fastest(30_000, 12_000, 2000)),
     "jobs-64": Row("Async jobs, concurrency 64", "jobs", 64, fastest(80_000, 24_000, 16_000, taskiq=3000, Celery=1500)),
@@ -55,6 +56,13 @@ ROWS = {
         {"one task": TASKS, "tracked handler": TASKS, "Celery": 1200},
     ),
     "tasks-threads": Row("Tasks with results on 64 threads", "results", 64, {"task on threads": TASKS, "Celery": 1200}),
+    "metrics": Row("Async jobs with metrics, concurrency 64", "jobs", 64, {"metrics": MANY, "no metrics": MANY}),
+    "around": Row(
+        "Async jobs with an empty `around_job`, concurrency 64", "jobs", 64, {"around": MANY, "no middleware": MANY}
+    ),
+    "outcomes": Row(
+        "Async jobs with `on_outcome` as well, concurrency 64", "jobs", 64, {"all hooks": MANY, "no middleware": MANY}
+    ),
     "sends-1": Row("Async sends, one at a time", "sends", 1, fastest(14_000, 12_000, 8000, taskiq=4000)),
     "sends-64": Row("Async sends, 64 at once", "sends", 64, fastest(60_000, 20_000, 10_000, Celery=1500)),
     "blocking": Row("Blocking sends, one at a time", "sends", 1, {"Flota": 14_000, "Dramatiq": 5000, "Celery": 1500}),
@@ -67,8 +75,13 @@ AIMS = {
     ("tasks-1", "tracked handler"): 0.85,
     ("tasks-1", "Celery"): 5,
     ("tasks-threads", "Celery"): 5,
+    ("metrics", "no metrics"): 0.95,
+    ("around", "no middleware"): 0.9,
 }
-MEMORY_ROWS = [("Memory on 8 threads", "Flota", 8), ("Memory with asyncio", "Flota-async", 64)]
+MEMORY_ROWS = [
+    ("Memory on 8 threads with metrics and middleware", "all hooks on threads", 8),
+    ("Memory with asyncio, metrics and middleware", "all hooks", 64),
+]
 QUICK_COUNT = 1000
 # A rewrite of the append-only file would slow down only the libraries that store the most messages in their second.
 PERSISTENCE = ["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]

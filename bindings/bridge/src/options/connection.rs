@@ -91,6 +91,8 @@ impl Connection {
     pub(crate) fn options(&self) -> Result<Options, ConfigError> {
         let lookup = |name: &str| self.given.get(name).map(|(_, value)| value).or(self.env.get(name)).cloned();
         let options = Options::from_lookup(lookup)?.tracing(false).process(&process_name());
+        // Only the benchmark sets this variable, to measure the cost of metrics.
+        let options = options.metrics(lookup("_FLOTA_NO_METRICS").is_none());
         let mut options = options.set(self.slow_when_failing, Options::slow_when_failing);
         let config = options.config_mut();
         config.service.clone_from(&self.service);

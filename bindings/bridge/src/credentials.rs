@@ -44,7 +44,7 @@ impl Bridge {
 impl Logins {
     pub(crate) fn install(self: &Arc<Self>, options: Options) -> Options {
         let logins = Arc::clone(self);
-        options.credentials_per_broker(PERIOD, move |broker| {
+        options.credentials_for(PERIOD, move |broker| {
             let answer = logins.ask(&broker);
             async move { Ok(answer.await.map_err(|_| "the client is closed")??) }
         })

@@ -72,12 +72,12 @@ impl Options {
     /// # use flota_core::{config::{Credentials, Endpoint}, options::Options};
     /// # async fn token_for(_: &Endpoint) -> std::io::Result<String> { Ok("token".into()) }
     /// let options = Options::from_url("rediss://a.example.com, rediss://b.example.com")?
-    ///     .credentials_per_broker(Duration::from_secs(60), |broker| async move {
+    ///     .credentials_for(Duration::from_secs(60), |broker| async move {
     ///         Ok(Credentials { user: "app".into(), password: token_for(&broker).await? })
     ///     });
     /// # Ok::<(), flota_core::config::ConfigError>(())
     /// ```
-    pub fn credentials_per_broker<F>(
+    pub fn credentials_for<F>(
         mut self,
         every: Duration,
         callback: impl Fn(Endpoint) -> F + Send + Sync + 'static,

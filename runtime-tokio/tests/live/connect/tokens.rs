@@ -251,7 +251,7 @@ async fn the_callback_learns_the_broker_and_is_called_again_for_one_that_fails()
     let named = format!("localhost:{}", servers[0].address.port());
     let known = Arc::new(Mutex::new(vec![(named.clone(), 0)]));
     let (options, tokens) = (Options::from_url(&format!("{named},{}", servers[1].address())).unwrap(), known.clone());
-    let options = options.credentials_per_broker(3_600 * SECOND, move |broker| {
+    let options = options.credentials_for(3_600 * SECOND, move |broker| {
         let number = tokens.lock().unwrap().iter().find(|(address, _)| *address == broker.to_string()).map(|it| it.1);
         async move { Ok(token(number.ok_or("unknown cache")?)) }
     });

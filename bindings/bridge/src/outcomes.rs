@@ -1,9 +1,11 @@
 //! Passes the outcomes of jobs to the host, unless it has fallen too far behind.
 
+use std::borrow::Cow;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use flota_core::driver::JobOutcome;
+use flota_core::key::adopted_stream;
 
 use crate::diagnostics::{WARNING_PAUSE, warning};
 use crate::events::Kind;
@@ -54,7 +56,9 @@ pub(crate) fn forward(shared: &Arc<Shared>) {
 fn describe(outcome: &JobOutcome, per_second: f64) -> impl serde::Serialize {
     let JobOutcome { task, id, attempt, state, error, duration, .. } = outcome;
     let duration = duration.map(|duration| duration.as_secs_f64() * per_second);
-    (outcome.topic(), outcome.group(), task, id, attempt, state, error.as_deref(), duration)
+    // The host knows an existing stream by its key.
+    let topic = adopted_stream(outcome.topic()).map_or(Cow::Borrowed(outcome.topic()), Cow::Owned);
+    (topic, outcome.group(), task, id, attempt, state, error.as_deref(), duration)
 }
 
 #[cfg(test)]

@@ -55,8 +55,16 @@ def keeps_its_error(job, large):
     raise error
 
 
+class Passive:
+    @contextlib.contextmanager
+    def around_job(self, job):
+        yield
+
+
+@pytest.mark.parametrize("middleware", [[], [Passive()]], ids=["plain", "middleware"])
 @pytest.mark.parametrize("end", [obeys, raises_it, replaces_it, returns, keeps_its_error, "sleeps", "catches"])
-def test_a_job_frees_its_variables_however_it_ends(fleet, variables, end, monkeypatch):
+def test_a_job_frees_its_variables_however_it_ends(flota_brokers, variables, end, monkeypatch, middleware):
+    fleet = flota.connect(middleware=middleware)
     # pytest keeps each log record, with its traceback.
     monkeypatch.setattr("logging.Logger.callHandlers", lambda *_: None)
 

@@ -6,6 +6,7 @@ from ._errors import Aborted, Ambiguous, BulkError, CallFailed, FlotaError, Inva
 from ._fleet import CloseReport, Diagnostic, Fleet, Health, connect
 from ._group import Group, JobStatus, Pool
 from ._messages import Fence, Job, Published, Request, Stored, current_job
+from ._middleware import Middleware, Outcome, Outgoing
 from ._service import Service
 from ._task import Sent, Task
 from ._tasks import Tasks
@@ -31,7 +32,10 @@ __all__ = [
     "Job",
     "JobStatus",
     "Listener",
+    "Middleware",
     "NotSent",
+    "Outcome",
+    "Outgoing",
     "Pool",
     "Published",
     "Recurring",

@@ -35,7 +35,7 @@ class Broadcast(Generic[T]):
 
     def __init__(self, name: str, handle: LazyHandle, codec: Codec) -> None:
         self.name, self._handle, self._codec = name, handle, codec
-        self._sender = Sender(name, handle, codec)
+        self._sender = Sender(name, handle, codec, is_topic=False)
 
     def publish(self, data: T, **options: Unpack[MessageOptions]) -> Stored:
         """Returns once a broker has stored the message. It fails like `Topic.send`."""

@@ -1,16 +1,29 @@
 """The running client of one process, and the ways of waiting for its results."""
 
 import asyncio
+import contextlib
 import os
 import threading
 import weakref
 from collections.abc import Callable
 from contextvars import ContextVar
 
-from ._events import CLOSED, Dispatcher, Event, LoopDispatcher, Start, decode_batch, wait_for_events
+from ._arguments import encode_options
+from ._events import (
+    CLOSED,
+    OUTCOMES,
+    Dispatcher,
+    Event,
+    LoopDispatcher,
+    Start,
+    decode_batch,
+    wait_for_events,
+)
 from ._exit import close_at_exit
 from ._gevent import has_green_threads
-from ._native import Queue
+from ._middleware import Hooks
+from ._native import Queue, Refused
+from ._outcomes import Outcomes
 from ._promise import SIGNAL_CHECK_SECONDS, Promise
 from ._receiver import Receiver
 
@@ -24,12 +37,15 @@ handling: "ContextVar[Client]" = ContextVar("handling")
 class Client:
     """Its background thread receives diagnostics and the jobs of `def` handlers. Its methods raise `Refused`."""
 
-    def __init__(self, options: str, env: dict[str, str]) -> None:
+    def __init__(self, options: str, env: dict[str, str], hooks: Hooks) -> None:
         self.pid = os.getpid()
         self.is_exiting = False
         self.failed_workers: dict[object, str] = {}
         self.background = Dispatcher(Queue(options, env))
-        self.receiver = Receiver(self.background, self._sweep, lambda: self._closed.set(self._close_result))
+        self.receiver = Receiver(self.background, self._sweep, self._on_end)
+        self.outcomes = Outcomes(hooks.on_outcome, self.receiver)
+        listeners = self.background.listeners
+        listeners[OUTCOMES] = self.outcomes.add
         self._has_thread = False
         self._loops: dict[weakref.ref[asyncio.AbstractEventLoop], LoopDispatcher] = {}
         self._direct: list[Queue | None] = [None] * DIRECT_QUEUES
@@ -89,11 +105,24 @@ class Client:
             dispatcher = self._loops[weakref.ref(loop)] = LoopDispatcher(self.background.queue.another(), loop)
         return dispatcher
 
-    def close(self, options: str) -> Promise[Event]:
+    def close(self, grace: float | None) -> Promise[Event]:
         """Starts to close, which goes on whether or not anybody waits."""
+
+        def close() -> None:
+            self.background.submit(lambda queue: queue.close(encode_options({"grace": grace})), self._on_closed)
+
+        def close_after_outcomes() -> None:
+            # Their hooks may send.
+            self.outcomes.errands.catch_up()
+            with contextlib.suppress(Refused):  # The process is exiting.
+                close()
+
         if not self._is_closing:
             self._is_closing = True
-            self.background.submit(lambda queue: queue.close(options), self._on_closed)
+            if grace is None and self.outcomes.errands.is_busy:
+                self.receiver.spawn(close_after_outcomes)
+            else:
+                close()
             if not self._has_thread:
                 self.receiver.run()
         return self._closed
@@ -111,11 +140,22 @@ class Client:
         self.background.thaw()
         while self.background.receive():
             pass
+        self._finish_errands()
         return [report for report in reports if report]
 
     def _on_closed(self, event: Event) -> None:
         self._close_result = event
         self.background.queue.begin_exit()
+
+    def _on_end(self) -> None:
+        if not self.is_exiting:
+            self._finish_errands()
+            # They refer back to the dispatcher, whose sockets must not wait for the garbage collector.
+            self.background.listeners.clear()
+        self._closed.set(self._close_result)
+
+    def _finish_errands(self) -> None:
+        self.outcomes.finish()
 
     def _request_in_crowd(self, start: Start) -> Event:
         # The background thread cannot serve these: it logs, and the sender may be a log handler that holds its lock.

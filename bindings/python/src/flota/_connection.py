@@ -9,19 +9,22 @@ import os
 import threading
 import weakref
 from collections.abc import Callable
-from typing import NoReturn
+from typing import Any, NoReturn
 
+from ._arguments import encode_options
 from ._client import Client, handling
 from ._errors import FlotaError, checked, failure_of, invalid
 from ._events import REJECTED, RESOLVED, Event
 from ._log import log
+from ._middleware import Hooks
 from ._native import Handle, Queue, Refused
+from ._outcomes import reporting
 from ._promise import Promise
 
 Start = Callable[[Client, Queue], int]
 
 # The options that still apply to the brokers of a test.
-PORTABLE_OPTIONS = ("namespace", "service", "wait", "body_bytes", "pending_bytes", "slow_when_failing")
+PORTABLE_OPTIONS = ("namespace", "service", "wait", "body_bytes", "pending_bytes", "slow_when_failing", "middleware")
 # Each client has threads, and sockets to every broker.
 MANY_CLIENTS = 32
 
@@ -33,10 +36,13 @@ _warned_in: int | None = None
 class Connection:
     """Has no lock, because a fork or a switch of greenlets could leave one held."""
 
-    def __init__(self, options: str) -> None:
+    def __init__(self, options: dict[str, Any]) -> None:
+        self.hooks = Hooks(options.pop("middleware", None))
+        if self.hooks.on_outcome:
+            options["middleware"] = True
+        self._options = encode_options(options)
         with checked():
-            Queue.closed(options)
-        self._options = options
+            Queue.closed(self._options)
         # By process id, which is checked on each use because servers such as uWSGI fork without Python's hooks.
         self._clients: dict[int, Client] = {}
         self._closed_in: int | None = None
@@ -58,7 +64,7 @@ class Connection:
         for owner, stale in self._clients.copy().items():
             if owner != pid or stale.is_exiting:
                 self._clients.pop(owner, None)
-        created = Client(*self._settings())
+        created = Client(*self._settings(), self.hooks)
         client = self._clients.setdefault(pid, created)
         if client is created:
             try:
@@ -88,11 +94,11 @@ class Connection:
         except Refused as refused:
             return rejection(refused)
 
-    def close(self, options: str) -> Promise[Event]:
+    def close(self, grace: float | None) -> Promise[Event]:
         self._refuse_in_handler()
         self._closed_in = os.getpid()
         if (client := self._clients.get(self._closed_in)) and not client.is_exiting:
-            return client.close(options)
+            return client.close(grace)
         unused: Promise[Event] = Promise()
         unused.set((RESOLVED, 0, 0, b""))
         return unused
@@ -118,7 +124,8 @@ class Connection:
             self._clients.clear()
 
     def _refuse_in_handler(self) -> None:
-        if handling.get(False) is self._clients.get(os.getpid()):
+        client = self._clients.get(os.getpid())
+        if client and (handling.get(None) is client or reporting.get(None) is client.outcomes):
             raise invalid("a handler cannot close its own fleet, or use it in `with`; to stop, call worker.stop()")
 
     def _settings(self) -> tuple[str, dict[str, str]]:
@@ -155,7 +162,7 @@ def redirect(brokers: list[str] | None) -> list[str] | None:
     global _test_brokers
     previous, _test_brokers = _test_brokers, brokers
     connections = _all_connections()
-    for closed in [connection.close('{"grace": 1}') for connection in connections]:
+    for closed in [connection.close(1) for connection in connections]:
         closed.wait()
     for connection in connections:
         connection.reopen()

@@ -17,7 +17,7 @@ from ._errors import to_error
 from ._log import log, log_diagnostic
 from ._native import Queue
 
-RESOLVED, REJECTED, HANDLE, INTERRUPT, LOG, ITEM = range(6)
+RESOLVED, REJECTED, HANDLE, INTERRUPT, LOG, ITEM, OUTCOMES, CREDENTIALS = range(8)
 
 Event = tuple[int, int, Any, bytes]
 """The kind, the token, the value and the body."""
@@ -57,6 +57,8 @@ class Dispatcher:
     def __init__(self, queue: Queue) -> None:
         self.queue = queue
         self.interrupts: dict[int, Callable[[str, str], None]] = {}
+        self.listeners: dict[int, Callable[[int, Any], None]] = {LOG: lambda _, value: log_diagnostic(value)}
+        """For each kind of event that belongs to no request, the function that takes its token and its value."""
         self._pending: dict[int, Callable[[Event], None]] = {}
         # Keeps a result from being taken before its callback is known. A signal handler can enter it again.
         self._lock = threading.RLock()
@@ -114,11 +116,11 @@ class Dispatcher:
         kind, token, value, _ = event
         if kind == HANDLE:
             self._pending[value[0]](event)
-        elif kind == LOG:
-            log_diagnostic(value)
         elif kind == INTERRUPT:
             if interrupt := self.interrupts.get(token):
                 interrupt(*value)
+        elif kind in self.listeners:
+            self.listeners[kind](token, value)
         elif callback := self._pending.get(token) if kind == ITEM else self._pending.pop(token, None):
             callback(event)
 

@@ -75,7 +75,7 @@ def connect(brokers: str | Sequence[str] | None = None, **options: Unpack[Connec
     `brokers` is a fixed fleet, as `host:port` or `redis://` URLs (FLOTA_BROKERS). Any of `brokers`, `bootstrap` and
     `discover` replaces the variables of all three. Without any, the client listens for announcements.
     """
-    return Fleet(Connection(encode_options({**options, "brokers": brokers})))
+    return Fleet(Connection({**options, "brokers": brokers}))
 
 
 class Fleet:
@@ -185,7 +185,7 @@ class Fleet:
         await self.aclose()
 
     def _close(self, grace: Duration | None) -> Promise[Event]:
-        return self._connection.close(encode_options({"grace": to_seconds(grace, "grace")}))
+        return self._connection.close(to_seconds(grace, "grace"))
 
     def _report(self, closed: Event) -> CloseReport:
         self._connection.raise_loss()

@@ -8,29 +8,37 @@ import functools
 import inspect
 import logging
 import os
+import sys
 import types
-from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextvars import ContextVar, copy_context
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from ._arguments import describe
+from ._client import handling
 from ._codec import Codec
 from ._connection import Connection
 from ._errors import Aborted, checked, invalid
 from ._events import Dispatcher, Event
 from ._log import log
 from ._loops import is_task_exiting
+from ._middleware import ENDED, Around, leave
 from ._native import Queue, on_fork
 from ._signals import SecondSignal
 from ._verdicts import Reject, Unreadable, explain, is_deliberate, shorten, verdict_of
 
 if TYPE_CHECKING:
     from ._group import Pool
+    from ._messages import Job
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 UNFINISHED = (Awaitable, types.GeneratorType, types.AsyncGeneratorType)
 STOPS = (Aborted, asyncio.CancelledError)
+
+# Each call of a handler has its own context.
+current: ContextVar[Job[Any] | None] = ContextVar("flota_job", default=None)
 
 # A child that returns from a handler must neither settle its job nor begin another.
 os.register_at_fork(after_in_child=on_fork)
@@ -53,6 +61,10 @@ class Source:
     routes: Mapping[str, tuple[Source, bool]] | None = None
     """For a set of tasks: the source of each name, and whether the handler's call for that name is async."""
     pool: Pool | None = None
+    hooks: Sequence[Around] = field(init=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "hooks", self.connection.hooks.around_job if self.has_jobs else ())
 
     def decorate(self, function: F) -> F:
         """Returns a wrapper, because a function can serve several workers, and a method takes no attributes."""
@@ -108,7 +120,10 @@ class Call:
         _, token, value, body = self._event
         try:
             if self._dispatcher.queue.begin(token):
-                self._succeed(function(self._source.decode(self, value[1], body)))
+                if "sentry_sdk" in sys.modules:
+                    _fork_sentry_scopes(is_inherited=False)
+                argument, hooks = self._source.decode(self, value[1], body), self._source.hooks
+                self._succeed(_call(hooks, current.get(), function, argument) if hooks else function(argument))
         except BaseException as error:
             self._fail(error)
             _forget_frames(error)
@@ -122,7 +137,10 @@ class Call:
         self._has_task_started = True
         try:
             if self._dispatcher.queue.begin(token):
-                self._succeed(await function(self._source.decode(self, value[1], body)))
+                if "sentry_sdk" in sys.modules:
+                    _fork_sentry_scopes(is_inherited=True)
+                argument, hooks = self._source.decode(self, value[1], body), self._source.hooks
+                self._succeed(await (_acall(hooks, current.get(), function, argument) if hooks else function(argument)))
         except GeneratorExit:
             raise
         except BaseException as error:
@@ -146,6 +164,11 @@ class Call:
             raise invalid("cannot snooze a job after its handler has returned")
         self._snooze = seconds
 
+    def is_failure(self, error: BaseException) -> bool:
+        """An error is none if it only postpones the job, or obeys a stop or a cancellation."""
+        has_obeyed = self.aborted and self.aborted.code != "handler_timeout" and isinstance(error, STOPS)
+        return not has_obeyed and not isinstance(error, (Unreadable, SecondSignal, GeneratorExit))
+
     def _interrupt(self, code: str, message: str) -> None:
         if self.task is not None and (not self._has_task_started or self.task.get_loop().is_closed()):
             # The task will report no outcome.
@@ -167,12 +190,8 @@ class Call:
             self._log(logging.WARNING, "handler_aborted", f"is asked to stop: {message}{option}")
 
     def _succeed(self, returned: object) -> None:
-        if returned is not None and isinstance(returned, UNFINISHED) and not asyncio.isfuture(returned):
-            if isinstance(returned, types.CoroutineType):
-                returned.close()
-            raise TypeError(
-                f"the handler returned a {type(returned).__name__} without running it; use async def and await"
-            )
+        if returned is not None:
+            _expect_finished(returned)
         if self._snooze is None:
             self._dispatcher.queue.done(self._event[1], self._source.encode(returned))
         else:
@@ -186,15 +205,15 @@ class Call:
         if error.__traceback__ and error.__traceback__.tb_next:
             BaseException.with_traceback(error, error.__traceback__.tb_next)
         verdict, (summary, details) = verdict_of(error), explain(error)
-        has_obeyed = self.aborted and self.aborted.code != "handler_timeout" and isinstance(error, STOPS)
         if is_deliberate(error):
             self._log(logging.WARNING, "handler_failed", f"raised {type(error).__name__}: {summary}")
-        elif not has_obeyed and not isinstance(error, SecondSignal):
+        elif self.is_failure(error) or isinstance(error, GeneratorExit):
             self._log(logging.ERROR, "handler_failed", f"failed: {summary}", error)
         # The caller of a service has no use for file names.
         reason = f"{summary}\n{details}" if details and self._source.has_jobs else summary
         if isinstance(verdict, Reject):
-            queue.reject(token, reason)
+            is_decoded = not self._source.has_jobs or getattr(current.get(), "_call", None) is self
+            (queue.reject if is_decoded else queue.undecodable)(token, reason)
         elif verdict is None and self.aborted and self.aborted.code == "stopped":
             if self._is_suspect:
                 queue.retry(token, str(self.aborted), None)
@@ -212,6 +231,60 @@ class Call:
         details = self._event[2][1]
         job = f" (job {details[0]}, attempt {details[3]})" if self._source.has_jobs else ""
         log(level, code, f"the handler of {self._source.title}{job} {predicate}", error)
+
+
+def _call(hooks: Sequence[Around], job: Any, function: Callable[[Any], Any], argument: object) -> object:
+    """Unlike `with`, this lets no hook suppress an error, which would acknowledge a job that has failed."""
+    if next(layer := hooks[0](job), ENDED) is ENDED:
+        return _skip(job)
+    try:
+        returned = _call(hooks[1:], job, function, argument) if len(hooks) > 1 else function(argument)
+        if returned is not None:
+            _expect_finished(returned)
+    except BaseException as error:
+        leave(layer, error)
+        raise
+    for _ in layer:
+        raise invalid("around_job must yield only once")
+    return returned
+
+
+async def _acall(hooks: Sequence[Around], job: Any, function: Callable[[Any], Any], argument: object) -> object:
+    if next(layer := hooks[0](job), ENDED) is ENDED:
+        return _skip(job)
+    try:
+        returned = await (_acall(hooks[1:], job, function, argument) if len(hooks) > 1 else function(argument))
+        if returned is not None:
+            _expect_finished(returned)
+    except BaseException as error:
+        leave(layer, error)
+        raise
+    for _ in layer:
+        raise invalid("around_job must yield only once")
+    return returned
+
+
+def _skip(job: Job[Any]) -> Any:
+    if job._call is None or job._call._snooze is None:
+        raise invalid("around_job has returned without yielding, so the handler has not run")
+
+
+def _expect_finished(returned: object) -> None:
+    if isinstance(returned, UNFINISHED) and not asyncio.isfuture(returned):
+        if isinstance(returned, types.CoroutineType):
+            returned.close()
+        raise TypeError(f"the handler returned a {type(returned).__name__} without running it; use async def and await")
+
+
+def _fork_sentry_scopes(is_inherited: bool) -> None:
+    """Gives a call its own copy of the worker's scopes, which a copy of the context would still share."""
+    scope = getattr(sys.modules["sentry_sdk"], "Scope", None)
+    if scope is None or not hasattr(scope, "set_isolation_scope"):
+        return  # The import has not finished, or it is version 1.
+    client = None if is_inherited else handling.get(None)
+    context = client.receiver.context.copy() if client else copy_context()
+    scope.set_isolation_scope(context.run(scope.get_isolation_scope).fork())
+    scope.set_current_scope(context.run(scope.get_current_scope).fork())
 
 
 def _forget_frames(error: BaseException) -> None:

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextvars import ContextVar
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Generic, TypeVar
 
 from ._arguments import describe, to_seconds
 from ._errors import Aborted, invalid
-from ._handlers import Call
+from ._handlers import Call, current
 from ._native import is_traceparent
 from .options import Duration
 
@@ -93,6 +92,8 @@ class Job(_Handled[T]):
     """Increases after a failure or a crash."""
     topic: str = ""
     group: str = ""
+    task: str | None = None
+    """The name of the task, or None in the handler of a group."""
     partition: int = 0
     fence: Fence | None = None
     """Set if the group has exclusive partitions."""
@@ -112,9 +113,8 @@ class Job(_Handled[T]):
         if self._call:
             self._call.snooze(seconds)
 
-
-# Each call of a handler has its own context.
-current: ContextVar[Job[Any] | None] = ContextVar("flota_job", default=None)
+    def _has_failed(self, error: BaseException) -> bool:
+        return self._call is None or self._call.is_failure(error)
 
 
 def current_job() -> Job[Any]:
@@ -129,8 +129,9 @@ def enter_job(call: Call, topic: str, group: str, details: Any, data: T) -> Job[
     """Builds the job of a call from the details of its event, and makes it the current one."""
     # The constructor would first set each field to its default.
     job: Job[T] = Job.__new__(Job)
-    job.id, job.key, headers, job.attempt, job.partition, fence, job._is_last_attempt = details[:7]
-    job.data, job.topic, job.group, job._call = data, topic, group, call
+    job.id, job.key, headers, job.attempt, job.partition, fence, job._is_last_attempt, task = details
+    job.data, job.topic, job.group = data, topic, group
+    job.task, job._call = task or None, call
     job.headers = to_headers(headers) if headers else {}
     job.fence = Fence(fence[0], int(fence[1])) if fence else None
     current.set(job)

@@ -2,6 +2,7 @@
 
 import _thread
 import contextlib
+import contextvars
 from collections.abc import Callable
 
 from ._events import Dispatcher, wait_for_events
@@ -28,12 +29,16 @@ class Receiver:
         self._dispatcher, self._after_each, self._on_end = dispatcher, after_each, on_end
         # The lock that a native thread holds until it ends. The thread ends early if this changes.
         self._native: _thread.LockType | None = None
+        self._start_thread, self.new_lock = _thread.start_new_thread, _thread.allocate_lock
+        self.context = contextvars.Context()
+        """That of the latest caller that has started a handler."""
 
     def start(self) -> None:
         native = None if has_green_threads() else _thread.allocate_lock()
         if native:
             native.acquire()
         self._native = native
+        self._start_thread, self.new_lock = _thread.start_new_thread, _thread.allocate_lock
         try:
             # `threading` prints an error when one of its threads ends after gevent's patches or a greenlet's fork.
             _thread.start_new_thread(self.run, (native,))
@@ -41,8 +46,17 @@ class Receiver:
             self._native = None
             raise
 
+    def spawn(self, function: Callable[[], object]) -> None:
+        """Starts another thread of the same kind, native or green, to which the locks of `new_lock` belong too."""
+        try:
+            self._start_thread(function, ())
+        except RuntimeError:
+            # Python 3.12 starts no thread in an exit hook.
+            function()
+
     def host_handlers(self) -> None:
         """After gevent's patches, replaces a native thread with a greenlet, so that handlers share the caller's hub."""
+        self.context = contextvars.copy_context()
         if (native := self._native) and has_green_threads():
             self._native = None
             try:

@@ -13,8 +13,7 @@ from ._connection import LazyHandle, Start
 from ._errors import FlotaError, invalid
 from ._events import REJECTED, Event, value_of
 from ._group import JobStatus
-from ._handlers import is_async
-from ._messages import current
+from ._handlers import current, is_async
 from ._schema import explain_mismatch
 from ._sender import Sender
 from ._signature import Signature, encode_unchecked
@@ -39,7 +38,7 @@ class Task(Generic[P, R]):
         self.name, self._tasks, self._signature = name, tasks, signature
         self._options: SendOptions = {}
         to = LazyHandle(tasks._connection, lambda queue: queue.task_sender(tasks._handle.part(queue), name))
-        self._sender = Sender(f"the task {name} of {tasks.name}", to, ENCODED)
+        self._sender = Sender(tasks.name, to, ENCODED, task=name)
         if signature:
             functools.update_wrapper(self, signature.function, updated=())
 

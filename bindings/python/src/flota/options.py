@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from typing_extensions import Required
 
     from ._group import Pool
+    from ._middleware import Middleware
 
 Duration = float | timedelta | str
 """Seconds, a timedelta, or a text with a unit: "250ms", "30s", "1h 30m", "7d"."""
@@ -65,6 +66,8 @@ class ConnectOptions(TypedDict, total=False):
     """The size of unfinished sends, plus 1 KiB each, at which further ones fail as `overloaded`. Default: 256 MiB."""
     slow_when_failing: bool | None
     """Whether a worker that fails many jobs in a row slows down, so that others get them. Default: True."""
+    middleware: Sequence[Middleware] | None
+    """Wraps handlers and sends, and receives outcomes. The first is outermost."""
 
 
 class _BodyOptions(TypedDict, total=False):

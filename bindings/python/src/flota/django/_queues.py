@@ -60,7 +60,7 @@ class TaskQueue:
     def sender(self, path: str) -> Sender:
         if path not in self._senders:
             to = LazyHandle(self._connection, lambda queue: queue.task_sender(self._tasks.part(queue), path))
-            self._senders[path] = Sender(self.topic.name, to, self.topic._codec)
+            self._senders[path] = Sender(self.topic.name, to, self.topic._codec, task=path)
         return self._senders[path]
 
     def handler(self, function: Callable[[flota.Job[Call]], object]) -> Callable[[flota.Job[Call]], object]:

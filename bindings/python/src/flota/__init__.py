@@ -1,6 +1,7 @@
 """Tasks, work queues, broadcast and request-reply on a fleet of Redis or Valkey servers. Start with `connect`."""
 
 from . import _native, options
+from ._admin import Counts, DeadLetter
 from ._broadcast import Broadcast, Listener
 from ._errors import Aborted, Ambiguous, BulkError, CallFailed, FlotaError, InvalidInput, NotSent
 from ._fleet import CloseReport, Diagnostic, Fleet, Health, connect
@@ -22,6 +23,8 @@ __all__ = [
     "BulkError",
     "CallFailed",
     "CloseReport",
+    "Counts",
+    "DeadLetter",
     "Diagnostic",
     "Fence",
     "Fleet",

@@ -9,8 +9,12 @@ from collections.abc import Callable
 from contextvars import ContextVar
 
 from ._arguments import encode_options
+from ._credentials import Credentials
+from ._errands import Errands
 from ._events import (
     CLOSED,
+    CREDENTIALS,
+    LOG,
     OUTCOMES,
     Dispatcher,
     Event,
@@ -21,6 +25,7 @@ from ._events import (
 )
 from ._exit import close_at_exit
 from ._gevent import has_green_threads
+from ._log import log_diagnostic
 from ._middleware import Hooks
 from ._native import Queue, Refused
 from ._outcomes import Outcomes
@@ -37,15 +42,22 @@ handling: "ContextVar[Client]" = ContextVar("handling")
 class Client:
     """Its background thread receives diagnostics and the jobs of `def` handlers. Its methods raise `Refused`."""
 
-    def __init__(self, options: str, env: dict[str, str], hooks: Hooks) -> None:
+    def __init__(
+        self, options: str, env: dict[str, str], hooks: Hooks, credentials: Callable[[str], object] | None
+    ) -> None:
         self.pid = os.getpid()
         self.is_exiting = False
         self.failed_workers: dict[object, str] = {}
         self.background = Dispatcher(Queue(options, env))
         self.receiver = Receiver(self.background, self._sweep, self._on_end)
         self.outcomes = Outcomes(hooks.on_outcome, self.receiver)
+        self._logs = logs = Errands(self.receiver)
         listeners = self.background.listeners
         listeners[OUTCOMES] = self.outcomes.add
+        if credentials is not None:
+            listeners[CREDENTIALS] = Credentials(credentials, self.background.queue, self.receiver).ask
+            # A log handler that sends would otherwise block the thread that must fetch the password for its send.
+            listeners[LOG] = lambda _, value: logs.add(lambda: log_diagnostic(value))
         self._has_thread = False
         self._loops: dict[weakref.ref[asyncio.AbstractEventLoop], LoopDispatcher] = {}
         self._direct: list[Queue | None] = [None] * DIRECT_QUEUES
@@ -156,6 +168,7 @@ class Client:
 
     def _finish_errands(self) -> None:
         self.outcomes.finish()
+        self._logs.catch_up()
 
     def _request_in_crowd(self, start: Start) -> Event:
         # The background thread cannot serve these: it logs, and the sender may be a log handler that holds its lock.

@@ -16,7 +16,7 @@ from ._client import Client, handling
 from ._errors import FlotaError, checked, failure_of, invalid
 from ._events import REJECTED, RESOLVED, Event
 from ._log import log
-from ._middleware import Hooks
+from ._middleware import Hooks, expect_callback
 from ._native import Handle, Queue, Refused
 from ._outcomes import reporting
 from ._promise import Promise
@@ -38,8 +38,12 @@ class Connection:
 
     def __init__(self, options: dict[str, Any]) -> None:
         self.hooks = Hooks(options.pop("middleware", None))
+        self._credentials = options.pop("credentials", None)
         if self.hooks.on_outcome:
             options["middleware"] = True
+        if self._credentials is not None:
+            expect_callback(self._credentials, "the option credentials")
+            options["credentials"] = True
         self._options = encode_options(options)
         with checked():
             Queue.closed(self._options)
@@ -64,7 +68,7 @@ class Connection:
         for owner, stale in self._clients.copy().items():
             if owner != pid or stale.is_exiting:
                 self._clients.pop(owner, None)
-        created = Client(*self._settings(), self.hooks)
+        created = Client(*self._settings(), self.hooks, self._credentials)
         client = self._clients.setdefault(pid, created)
         if client is created:
             try:

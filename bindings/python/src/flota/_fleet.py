@@ -158,6 +158,14 @@ class Fleet:
         """The async form of `health`."""
         return _health(await self._connection.arequest(lambda _, queue: queue.health()), self._connection)
 
+    def metrics(self) -> str:
+        """Returns the metrics of all fleets of this process, in Prometheus's text format. Counts lag by up to 0.5 s."""
+        return str(value_of(self._connection.request(lambda _, queue: queue.metrics())))
+
+    async def ametrics(self) -> str:
+        """The async form of `metrics`."""
+        return str(value_of(await self._connection.arequest(lambda _, queue: queue.metrics())))
+
     def close(self, grace: Duration | None = None) -> CloseReport:
         """Stops the workers and listeners of this process, and finishes its sends.
 

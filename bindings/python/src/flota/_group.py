@@ -8,7 +8,9 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 from uuid import UUID
 
+from ._admin import Administered
 from ._arguments import encode_options, expect_id, expect_text
+from ._client import Client
 from ._codec import Codec, decode_result, encode_result
 from ._connection import Connection, LazyHandle, Start
 from ._errors import invalid
@@ -51,7 +53,7 @@ class Pool:
         self._slots = slots
 
 
-class Group(Generic[T]):
+class Group(Administered, Generic[T]):
     """A consumer group of a topic. It consumes nothing until a `Worker` runs its handler."""
 
     def __init__(self, topic: str, handle: LazyHandle, codec: Codec, name: str, options: GroupOptions) -> None:
@@ -101,6 +103,9 @@ class Group(Generic[T]):
     async def await_(self, id: str | UUID, timeout: Duration | None = None) -> JobStatus:
         """The async form of `wait`."""
         return self._waited(await self._connection.arequest(self._look_up(id, encode_options({"timeout": timeout}))))
+
+    def _group_handle(self, client: Client) -> Handle:
+        return self._handle.get(client)
 
     def _waited(self, event: Event) -> JobStatus:
         status = to_status(event)

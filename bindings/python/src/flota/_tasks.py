@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, overload
 from uuid import UUID
 from weakref import WeakKeyDictionary
 
+from ._admin import Administered
 from ._arguments import describe, encode_options, expect_id, expect_text
+from ._client import Client
 from ._codec import encode_any
 from ._connection import Connection, LazyHandle, Start
 from ._errors import invalid
@@ -38,7 +40,7 @@ GROUP = "tasks"
 CALL = operator.methodcaller("__call__")
 
 
-class Tasks:
+class Tasks(Administered):
     """A set of tasks, which share one topic and the concurrency of each `Worker` that runs them."""
 
     # `__getitem__` accepts every name, so iterating would not end.
@@ -93,6 +95,9 @@ class Tasks:
     async def acancel(self, id: str | UUID) -> str:
         """The async form of `cancel`."""
         return str(value_of(await self._connection.arequest(self._cancel(expect_id(id)))))
+
+    def _group_handle(self, client: Client) -> Handle:
+        return client.background.queue.group_of(self._handle.get(client))
 
     def _look_up(self, id: object, wait_options: str | None) -> Start:
         text = expect_id(id)

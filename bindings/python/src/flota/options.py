@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from os import PathLike
 from typing import TYPE_CHECKING, Literal, TypedDict
@@ -51,6 +51,11 @@ class ConnectOptions(TypedDict, total=False):
     """A file that is read again when it changes (FLOTA_PASSWORD_FILE).
 
     In a folder, each broker has its own file: `HOST_PORT`, or else `HOST`.
+    """
+    credentials: Callable[[str], Mapping[str, str | None]] | None
+    """Returns the `password`, and optionally the `user`, for a broker's `host:port`. It excludes the two options above.
+
+    A background thread calls it before the first connection, every minute and after a refusal, and waits for 15 s.
     """
     namespace: str | None
     """A prefix for every key (FLOTA_NAMESPACE)."""
@@ -242,6 +247,25 @@ class TaskOptions(_TickOptions, total=False):
     """Default: that of the set, or from 1 s to 1 hour."""
     handler_timeout: Duration | None
     """Sets `aborted` and cancels an async task after this time. Default: that of the set, or 10 minutes."""
+
+
+class _DeadLetterFilters(TypedDict, total=False):
+    ids: Sequence[str | UUID] | None
+    task: str | None
+    reason: str | None
+    """A text that the reason contains."""
+    since: Duration | datetime | None
+    """How long ago, or when, the job became a dead letter at the earliest."""
+
+
+class DeadLetterOptions(_DeadLetterFilters, total=False):
+    limit: int | None
+    """The most dead letters to return. Default: 100."""
+
+
+class ReplayOptions(_DeadLetterFilters, total=False):
+    all: bool | None
+    """Selects every dead letter of the group. It excludes the filters."""
 
 
 class BroadcastOptions(_BodyOptions, total=False):

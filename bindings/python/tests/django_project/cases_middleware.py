@@ -9,6 +9,8 @@ from conftest import act, count_orders, finish
 from django.tasks import task
 from processes import until
 
+import flota
+
 variables = weakref.WeakSet()
 
 
@@ -54,6 +56,7 @@ def test_tasks_pass_every_hook(action, configure, transactional_db):
     assert audit.handled == [(path, "acme") for path in paths]
     assert audit.outcomes == list(zip(paths, ["dead", "done"], strict=True))
     assert audit.sent == [("default", path) for path in paths]
+    assert [it.task for it in flota.connect().topic("default").group("django").dead_letters()] == [paths[0]]
 
 
 def test_an_aborted_async_task_frees_its_variables(flota_brokers, configure, monkeypatch):

@@ -1,5 +1,8 @@
 """Tasks, work queues, broadcast and request-reply on a fleet of Redis or Valkey servers. Start with `connect`."""
 
+import importlib
+from typing import TYPE_CHECKING
+
 from . import _native, options
 from ._admin import Counts, DeadLetter
 from ._broadcast import Broadcast, Listener
@@ -14,6 +17,18 @@ from ._tasks import Tasks
 from ._topic import Recurring, Stream, Topic, unique_id
 from ._verdicts import Reject, Retry
 from ._worker import Worker
+
+if TYPE_CHECKING:
+    from . import otel as otel
+    from . import sentry as sentry
+else:
+
+    def __getattr__(name: str) -> object:
+        """Imports these modules on first use, because their SDKs are optional."""
+        if name in ("otel", "sentry"):
+            return importlib.import_module(f"{__name__}.{name}")
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
 
 __version__: str = _native.VERSION
 __all__ = [

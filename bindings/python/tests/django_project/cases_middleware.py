@@ -2,14 +2,18 @@
 
 import asyncio
 import gc
+import logging
 import weakref
 from contextlib import contextmanager, suppress
 
+import sentry_sdk
 from conftest import act, count_orders, finish
 from django.tasks import task
 from processes import until
+from sentry_sdk.integrations.logging import LoggingIntegration
 
 import flota
+from flota.django import worker
 
 variables = weakref.WeakSet()
 
@@ -69,3 +73,22 @@ def test_an_aborted_async_task_frees_its_variables(flota_brokers, configure, mon
         until(lambda: not variables)
     finally:
         gc.enable()
+
+
+def test_sentry_gets_one_event_for_each_failed_attempt(action, configure):
+    events = []
+
+    class Recorder(sentry_sdk.Transport):
+        def capture_envelope(self, envelope):
+            events.extend(item.payload.json for item in envelope.items if item.type == "event")
+
+    options = {"auto_enabling_integrations": False, "integrations": [LoggingIntegration(event_level=logging.ERROR)]}
+    sentry_sdk.init(dsn="http://key@127.0.0.1:1/1", transport=Recorder, **options)
+    audit = Audit()
+    configure(connect={"middleware": [flota.sentry, audit]}, group={"max_deliveries": 2, "retry": {"base": 0.01}})
+    action.side_effect = KeyError
+    with worker():
+        act.enqueue()
+        until(lambda: len(audit.outcomes) == 2)
+    tags = [(event["tags"]["flota.task"], event["tags"]["flota.attempt"]) for event in events]
+    assert tags == [(act.module_path, "1"), (act.module_path, "2")]

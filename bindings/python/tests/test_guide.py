@@ -8,11 +8,12 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from processes import python, redis_server, until, write
+from processes import Program, python, redis_server, until, write
 
 import flota
 
-GUIDE = (Path(__file__).parents[3] / "docs/python.md").read_text()
+ROOT = Path(__file__).parents[3]
+GUIDE = (ROOT / "docs/python.md").read_text()
 EXAMPLES = dict(re.findall(r"```python\n# (\S+)\n(.*?)```", GUIDE, re.DOTALL))
 PYTEST = ("-m", "pytest", "-p", "flota.testing")
 
@@ -31,7 +32,7 @@ def assert_prints_its_comments(program, name):
 
 
 def test_the_tests_below_cover_every_example():
-    assert set(EXAMPLES) == {"shop.py", "checkout.py", "test_shop.py", "api.py", "billing.py", "tour.py"}
+    assert set(EXAMPLES) == {"shop.py", "checkout.py", "test_shop.py", "api.py", "billing.py", "admin.py", "tour.py"}
     assert GUIDE.count("```python") == len(EXAMPLES)
 
 
@@ -53,6 +54,33 @@ def test_the_worker_bills_an_order_and_stops_on_sigterm(start):
         worker.expect("eu Order(total=3)")
         worker.signal(signal.SIGTERM)
         worker.finish()
+
+
+def test_the_administration_prints_what_it_says(start, fleet, flota_brokers):
+    tasks, broker = fleet.tasks("shop"), flota_brokers.addresses[0]
+    with start("-m", "flota", "shop:tasks", brokers=broker):
+        tasks["charge"].send(order="7" * 32, amount="0")
+        until(lambda: tasks.counts().dead)
+        with start("admin.py", brokers=broker) as admin:
+            assert_prints_its_comments(admin, "admin.py")
+
+
+def test_the_middleware_examples_carry_a_tenant_from_python_to_node(flota_brokers):
+    page, broker = (ROOT / "docs/middleware.md").read_text(), flota_brokers.addresses[0]
+    sending = re.findall(r"```python\n(.*?)```", page, re.DOTALL)[0] + "tenant.set('acme'); fleet.topic('t').send(1)"
+    audit, *others = re.findall(r"```javascript\n(.*?)```", page, re.DOTALL)
+
+    def node(source):
+        command = "node", "--input-type=module", "--eval", source
+        return Program(*command, env={"FLOTA_BROKERS": broker}, cwd=ROOT / "bindings/node")
+
+    with python("-c", sending, brokers=broker) as sender:
+        sender.finish()
+    with node(audit + "fleet.topic('t').group('g').run(() => console.log(tenant.getStore()));") as worker:
+        worker.expect("acme\nt done")
+    for source in others:
+        with node(source + "await fleet.topic('u').send(1);") as sender:
+            sender.finish()
 
 
 def test_the_tests_need_no_server(start):
@@ -84,12 +112,17 @@ def test_the_tour_prints_what_it_says(start, flota_brokers):
 def test_the_examples_are_strictly_typed_and_mistakes_are_found(start, tmp_path):
     pytest.importorskip("mypy")
     source = """
-        import checkout
+        import admin, checkout, flota
         from billing import Order, billing, orders
         from tour import deliver
         orders.send("7")  # type: ignore[arg-type]
         orders.send(Order(1), countdown=1)  # type: ignore[call-arg]
         billing.handler(deliver)  # type: ignore[arg-type]
+        class Audit:
+            def on_outcome(self, it: flota.Outcome) -> None: ...
+        layers: list[flota.Middleware] = [flota.otel, flota.sentry, Audit()]
+        flota.connect(middleware=[flota.otel, flota.sentry, Audit()], credentials=lambda broker: {"password": broker})
+        flota.connect(middleware=[orders])  # type: ignore[list-item]
     """
     with start("-m", "mypy", "--strict", write(tmp_path / "mistakes.py", source)) as mypy:
         mypy.finish()
@@ -120,7 +153,7 @@ def test_the_command_shows_a_traceback_but_keeps_it_out_of_tables(fleet, flota_b
     "source",
     [
         pytest.param(source, id=page.name)
-        for page in sorted((Path(__file__).parents[3] / "docs").glob("*.md"))
+        for page in sorted((ROOT / "docs").glob("*.md"))
         if page.name not in ("python.md", "django.md")
         for source in re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL)
     ],

@@ -1,6 +1,6 @@
 //! The tables of diagnostic codes, health reasons and doctor findings.
 
-use super::{Names, assert_lists, captures, column, read, sources};
+use super::{Names, assert_lists, captures, column, files, read, sources};
 
 const DOCTOR: [&str; 2] = ["core/src/driver/admin/doctor.rs", "core/src/driver/admin/doctor"];
 /// The codes of errors are no diagnostics, and the API docs list them.
@@ -25,7 +25,12 @@ fn the_reference_lists_every_diagnostic_code() {
 
     // A code that only a health check reports is listed with the health reasons.
     let listed = column(&(read("docs/diagnostics.md") + &read("docs/health.md")), "code");
-    let known = captures(r#""(\w+)[":]"#, &texts.concat());
+    let mut known = captures(r#""(\w+)[":]"#, &texts.concat());
+    for (folder, suffix) in
+        [("bindings/bridge/src", ".rs"), ("bindings/node/src", ".ts"), ("bindings/python/src", ".py")]
+    {
+        known.extend(files(folder, suffix).iter().flat_map(|file| captures(r#"["'](\w+)["']"#, &read(file))));
+    }
     assert_lists("docs/diagnostics.md or docs/health.md", &listed, &codes, &known);
 }
 

@@ -17,7 +17,7 @@ after(() => rmSync(cwd, { recursive: true }));
 for (const [name, code] of Object.entries(examples)) if (!RECIPES.includes(name)) writeFileSync(`${cwd}/${name}`, code);
 mkdirSync(`${cwd}/node_modules`);
 symlinkSync(PACKAGE, `${cwd}/node_modules/flota`);
-for (const name of ['@types', 'express', 'typescript', 'vitest', 'zod']) {
+for (const name of ['@opentelemetry', '@sentry', '@types', 'express', 'typescript', 'vitest', 'zod']) {
   symlinkSync(`${PACKAGE}/node_modules/${name}`, `${cwd}/node_modules/${name}`);
 }
 
@@ -89,6 +89,19 @@ test("the production worker runs with its manifest's command, serves its probes,
   for (const path of [...paths, '/metrics']) await eventually(() => fetch(`http://${address}${path}`).then(({ ok }) => ok));
   child.kill();
   assert.equal(await child.ended(), 0);
+});
+
+test('the examples of middleware.md handle a job', async (t) => {
+  const programs = readFileSync(`${PACKAGE}/../../docs/middleware.md`, 'utf8').match(/(?<=^```javascript\n)[^]*?(?=^```)/gm);
+  const outputs = [];
+  for (const program of programs) {
+    writeFileSync(`${cwd}/middleware.mjs`, `${program}
+      await fleet.topic('orders').send(1);
+      console.log((await new Promise((handled) => fleet.topic('orders').group('g').run(handled))).headers.tenant);
+      await fleet.close();`);
+    outputs.push(await run(t, 'middleware.mjs', start(t)));
+  }
+  assert.deepEqual(outputs, ['none\norders done\n', 'undefined\n', 'undefined\n']);
 });
 
 test("the README's worker handles its task", async (t) => {

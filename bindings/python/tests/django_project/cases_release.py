@@ -44,16 +44,17 @@ FINISHED = [
 
 
 class Version:
-    """Runs `manage.py` with the package `flota` in a folder."""
+    """Runs Python with the package `flota` in a folder."""
 
     def __init__(self, folder, brokers):
         self._folder, self._brokers = folder, brokers
 
-    def manage(self, *arguments):
-        return python("manage.py", *arguments, brokers=self._brokers, env={"PYTHONPATH": str(self._folder)})
+    def run(self, *arguments):
+        return python(*arguments, brokers=self._brokers, env={"PYTHONPATH": str(self._folder)})
 
     def answer(self, source):
-        with self.manage("shell", "--no-imports", "-c", f"{source}\nimport json; print('=', json.dumps(answer))") as it:
+        source += "\nimport json; print('=', json.dumps(answer))"
+        with self.run("manage.py", "shell", "--no-imports", "-c", source) as it:
             return json.loads(next(line for line in it.finish().splitlines() if line.startswith("= "))[2:])
 
 
@@ -78,7 +79,8 @@ def test_each_version_runs_the_tasks_of_the_other_and_both_read_the_results(vers
     ids = versions[producer].answer(ENQUEUE)
     read = READ.format(ids=ids)
     assert [version.answer(read) for version in versions.values()] == [WAITING] * 2
-    with versions[consumer].manage("flota_worker") as worker:
+    # The released `flota_worker` command calls the supervisor, whose interface is private too.
+    with versions[consumer].run("-m", "flota", "flota.django:worker") as worker:
         until(lambda: versions[consumer].answer(read) == FINISHED, lambda: worker.output)
     assert versions[producer].answer(read) == FINISHED
     # Only a current worker notes the earlier errors, and only a current reader finds them.

@@ -17,13 +17,14 @@ from django.tasks.signals import task_enqueued
 
 import flota
 
+from .._errors import invalid
 from .._log import log
 from ._history import History
 from ._queues import Write
 from ._registry import declared, declared_queues, discover, register, scan_modules
 from ._results import ID, Call, from_call, from_status, new_id, route, to_datetime, to_json
 from ._schedules import Schedule, message_id
-from ._settings import Settings
+from ._settings import Settings, identity
 
 # How much longer than `track` the brokers remember the name of a queue that nothing declares.
 _DIRECTORY_SECONDS = 30 * 24 * 3600.0
@@ -39,7 +40,8 @@ class Backend(BaseTaskBackend):
     The `OPTIONS` `connect`, `topic` and `group` are the keyword arguments of `flota.connect`, `Fleet.topic` and
     `Topic.group`. The group's `track` defaults to a day, and `None` turns results off. Its `handler_timeout` and
     `grace` default to an hour. `queues` maps the name of a queue to its own `topic` and `group`. `schedules` maps a
-    name to a `task`, its `args`, `kwargs` and `queue`, and the timing options of `Topic.recur`.
+    name to a `task`, its `args`, `kwargs` and `queue`, and the timing options of `Topic.recur`. In `connect`, each
+    `middleware` and the `credentials` may be a dotted path.
 
     The message id of an enqueued task is `flota.unique_id(result.id)`.
     """
@@ -48,7 +50,7 @@ class Backend(BaseTaskBackend):
     supports_async_task = True
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
-        key = repr((alias, params))
+        key = repr((alias, identity(params)))
         # A fleet is lazy, so the one that loses a race has started nothing.
         self._settings = _settings.get(key) or _settings.setdefault(key, Settings(alias, params))
         super().__init__(alias, params)
@@ -59,8 +61,23 @@ class Backend(BaseTaskBackend):
         """The fleet that sends and runs this backend's tasks. Its `health` covers the workers of this process."""
         return self._settings.fleet
 
+    def group(self, queue: str = DEFAULT_TASK_QUEUE_NAME) -> flota.Group[Any]:
+        """Returns the group of a queue, for its `counts`, `dead_letters`, `replay`, `pause` and `resume`.
+
+        Raises `InvalidInput` for a queue that `QUEUES` does not allow.
+        """
+        try:
+            self._settings.expect_allowed(queue)
+        except ValueError as error:
+            raise invalid(str(error)) from None
+        return self._settings.queue(queue).group
+
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
-        """Reports wrong schedules to `manage.py check`."""
+        """Reports wrong dotted paths and schedules to `manage.py check`."""
+        try:
+            _ = self.fleet
+        except InvalidTaskBackend as error:
+            return [checks.Error(str(error), id="flota.E002")]
         errors: list[checks.CheckMessage] = []
         for name in self._settings.schedules:
             try:

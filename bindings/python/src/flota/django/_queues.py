@@ -44,7 +44,7 @@ class TaskQueue:
     def __init__(self, fleet: flota.Fleet, name: str, topic: Mapping[str, Any], group: Mapping[str, Any]) -> None:
         self.name, self.is_tracked = name, group["track"] is not None
         self.topic = fleet.topic(topic_name(name), Call, **topic)
-        self._group = self.topic.group("django", **group)
+        self.group = self.topic.group("django", **group)
         self._connection = fleet._connection
         self._options = dict(group)
         self._pool: flota.Pool | None = self._options.pop("pool", None)
@@ -69,10 +69,16 @@ class TaskQueue:
         def start(queue: Queue, concurrency: int | None) -> int:
             return queue.run_tasks(self._create(queue, concurrency), [])
 
-        return replace(self._group._source, start=start).decorate(function)
+        def decode(call: Any, details: Any, body: bytes) -> flota.Job[Call]:
+            job = self.group._decode(call, details, body)
+            # Only a path that is a valid name is also in the header.
+            job.task = job.data.task
+            return job
+
+        return replace(self.group._source, start=start, decode=decode).decorate(function)
 
     def status(self, id: str) -> flota.JobStatus:
-        return self._group.status(id)
+        return self.group.status(id)
 
     def note(self, id: str) -> bytes:
         """Reads every broker. The result is empty if none has a note."""

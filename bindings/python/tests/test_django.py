@@ -40,6 +40,7 @@ def test_the_guides_application_runs(tmp_path):
     source = """
         import queue, flota.django
         from django.tasks.signals import task_finished
+        from . import operations
         from .views import checkout
 
         def test(flota_brokers, transactional_db, caplog):
@@ -50,6 +51,7 @@ def test_the_guides_application_runs(tmp_path):
                 assert checkout(None, 8).status_code == 202
                 while results.get(timeout=90).return_value != "billed 8":
                     pass
+                assert (operations.is_live(), operations.replay_bills()) == (True, 0)
             assert "started the handler of schedule nightly of reports" in caplog.text
     """
     write(tmp_path / "shop/test_views.py", source)

@@ -44,7 +44,8 @@ const MIDDLEWARE = {
 /** @returns {Library} */
 function flota() {
   if (metrics === 'off') process.env._FLOTA_NO_METRICS = '1';
-  const fleet = connect(`127.0.0.1:${port}`, { middleware: middleware ? [MIDDLEWARE[middleware]] : [], logger: ({ level, code, message }) => {
+  const chosen = middleware ? [MIDDLEWARE[middleware]] : [];
+  const fleet = connect(`127.0.0.1:${port}`, { middleware: chosen, logger: ({ level, code, message }) => {
     if (level !== 'info' && code !== 'risky_setting') console.error(message);
   } });
   if (metrics === 'read') setInterval(() => void fleet.metrics().catch(() => undefined), SCRAPE_MS).unref();

@@ -43,7 +43,8 @@ const LIBRARIES = ['Flota', 'BullMQ', 'bee-queue'];
 const WITH_RESULTS = { track: true, hasResults: true };
 /**
  * Each of these rows measures its turns in each round, and compares the pairs.
- * @type {Record<string, { turns: Record<string, Partial<Workload> & { library?: string, count: number }>, pairs: [string, string, string][] }>}
+ * @typedef {Partial<Workload> & { library?: string, count: number }} Turn
+ * @type {Record<string, { turns: Record<string, Turn>, pairs: [string, string, string][] }>}
  */
 const VARIANTS = {
   tasks: {

@@ -28,7 +28,7 @@ jobs:
           - sweep
           - seeds apps
           - release git-install platforms msrv deny
-          - tools releases
+          - tools releases soak frameworks
     steps:
       - uses: actions/checkout@v5
         with:

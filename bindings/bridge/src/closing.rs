@@ -83,4 +83,5 @@ async fn finish(shared: &Shared) {
     shared.runners.end(|_, _| true).await;
     shared.backlog.emptied().await;
     shared.log.forward(&shared.events, shared.dialect).await;
+    shared.flush_outcomes();
 }

@@ -145,7 +145,7 @@ impl Shared {
             call.begun_at.filter(|_| !matches!(outcome, Outcome::Undecodable(_) | Outcome::Unreadable(_)))
         {
             self.process.on_attempt_ended();
-            call.job.iter().filter(|_| self.has_outcomes).for_each(|job| job.set_duration(at - begun_at));
+            call.job.iter().filter(|_| self.outcomes.get().is_some()).for_each(|job| job.set_duration(at - begun_at));
         }
         call.settle(outcome);
     }

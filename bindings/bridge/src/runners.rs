@@ -110,6 +110,7 @@ impl Bridge {
                     return Ok(());
                 }
             };
+            shared.flush_outcomes();
             match result {
                 Err(error) if error.kind() == ErrorKind::Closed && shared.runners.was_told_to_stop(token) => Ok(()),
                 result => result.map_err(|error| shared.failure(&error)),

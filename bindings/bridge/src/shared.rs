@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::future::poll_fn;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use flota_tokio::{Client, ConnectError, Error, ErrorKind};
 use futures_util::future::AbortHandle;
@@ -17,10 +17,11 @@ use crate::events::{Events, Kind};
 use crate::handlers::Handlers;
 use crate::monitoring::Process;
 use crate::options::connection::Connection;
+use crate::outcomes::Outcomes;
 use crate::runners::Runners;
 use crate::sends::Backlog;
 use crate::tasks::{Loan, Task};
-use crate::{Dialect, Failure, Token, outcomes};
+use crate::{Dialect, Failure, Token};
 
 /// A client, with the queue to which a request reports.
 pub(crate) struct Shared {
@@ -38,7 +39,8 @@ pub(crate) struct Parts {
     pub(crate) log: Log,
     pub(crate) logins: Arc<Logins>,
     pub(crate) process: Arc<Process>,
-    pub(crate) has_outcomes: bool,
+    /// Empty unless the host listens.
+    pub(crate) outcomes: OnceLock<Arc<Outcomes>>,
     pub(crate) abortable: Mutex<HashMap<Token, AbortHandle>>,
     /// The handlers that a stop has kept from finishing.
     pub(crate) interrupted: AtomicU64,
@@ -82,7 +84,7 @@ impl Shared {
             backlog,
             logins,
             process,
-            has_outcomes: connection.wants_outcomes,
+            outcomes: OnceLock::new(),
             abortable: Mutex::default(),
             interrupted: AtomicU64::new(0),
             tokens: AtomicU64::new(1),
@@ -91,8 +93,8 @@ impl Shared {
         let shared = Arc::new(Self { events: Events::default(), parts });
         warnings.iter().for_each(|warning| shared.events.push(Kind::Log, Token(0), warning, b""));
         shared.logins.report_to(&shared);
-        if shared.has_outcomes {
-            outcomes::forward(&shared);
+        if connection.wants_outcomes {
+            shared.outcomes.get_or_init(|| Outcomes::start(&shared, &runtime));
         }
         Ok((shared, runtime))
     }
@@ -103,6 +105,12 @@ impl Shared {
 
     pub(crate) fn is_of_same_client(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.parts, &other.parts)
+    }
+
+    pub(crate) fn flush_outcomes(&self) {
+        if let Some(outcomes) = self.outcomes.get() {
+            outcomes.flush();
+        }
     }
 
     pub(crate) fn token(&self) -> Token {

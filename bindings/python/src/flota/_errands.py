@@ -11,8 +11,6 @@ from ._receiver import Receiver
 # How long a close or an exit waits for the errands.
 PATIENCE_SECONDS = 5.0
 IDLE_SECONDS = 1.0
-# Each wake-up takes the GIL from the handlers, so errands gather for this long.
-PAUSE_SECONDS = 0.01
 
 
 class Errands:
@@ -56,7 +54,6 @@ class Errands:
             with contextlib.suppress(IndexError):
                 while True:
                     self._receiver.context.copy().run(self._functions.popleft())
-            running.acquire(timeout=PAUSE_SECONDS)  # Sleeps in the way that suits this kind of thread.
             if not alarm.acquire(timeout=IDLE_SECONDS):
                 running.release()
                 if not self._functions or not running.acquire(blocking=False):

@@ -28,8 +28,8 @@ class Command(BaseCommand):
         except (FlagError, InvalidTaskBackend) as error:
             raise CommandError(error) from error
 
-    def handle(self, *queues: str, backend: str, verbosity: int, **options: Any) -> None:
-        flags = Flags.read(options)
+    def handle(self, *queues: str, backend: str, processes: int | None, verbosity: int, **options: Any) -> None:
+        flags = Flags.read({**options, "processes": processes})
         runner = worker(*queues, backend=backend)
         if not settings.LOGGING and not logging.root.handlers:
             handler = logging.StreamHandler()

@@ -243,8 +243,12 @@ def test_a_stop_lets_the_jobs_of_a_retiring_child_finish_even_if_it_signals_ever
     assert f"finished wait, attempt 1, in {pid}" in program.finish()
 
 
+# The supervisor must learn of an interruption even if the child does not log it.
+QUIET = "import logging; logging.disable(logging.WARNING); "
+
+
 def test_a_limit_that_interrupts_a_healthy_job_is_an_error(start, jobs):
-    program = start("--max-jobs", 1, extra="worker = flota.Worker(handler('jobs', grace=0.1))")
+    program = start("--max-jobs", 1, extra=QUIET + "worker = flota.Worker(handler('jobs', grace=0.1))")
     jobs.send("wait")
     pid = number_after(program, "began wait, attempt 1,")
     jobs.send("one")

@@ -40,6 +40,9 @@ STOPS = (Aborted, asyncio.CancelledError)
 # Each call of a handler has its own context.
 current: ContextVar[Job[Any] | None] = ContextVar("flota_job", default=None)
 
+# Called when a stop interrupts a handler.
+stop_listeners: list[Callable[[], None]] = []
+
 # A child that returns from a handler must neither settle its job nor begin another.
 os.register_at_fork(after_in_child=on_fork)
 
@@ -185,6 +188,9 @@ class Call:
                 self.task.cancel()
             if not self._has_task_started:
                 self.task = None  # Its traceback will refer to this call.
+        if code == "stopped":
+            for listener in stop_listeners:
+                listener()
         if code != "cancelled":
             option = " (option handler_timeout)" if code == "handler_timeout" and self._source.has_jobs else ""
             self._log(logging.WARNING, "handler_aborted", f"is asked to stop: {message}{option}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import fcntl
-import logging
 import os
 import signal
 import sys
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from . import _exit, _signals
 from ._errors import checked
+from ._handlers import stop_listeners
 from ._native import Reporter
 
 if TYPE_CHECKING:
@@ -58,17 +58,9 @@ def work_as_child(make_worker: Callable[[], Worker]) -> None:
             told.add(event)
             os.write(parent, event)
 
-    def notice_interruption(record: logging.LogRecord) -> bool:
-        if getattr(record, "code", None) == "handler_aborted" and "the worker has stopped" in record.getMessage():
-            tell(INTERRUPTED)
-        return True
-
-    def on_loaded() -> None:
-        logging.getLogger("flota").addFilter(notice_interruption)
-        tell(LOADED)
-
+    stop_listeners.append(lambda: tell(INTERRUPTED))
     try:
-        work(make_worker, on_loaded)
+        work(make_worker, lambda: tell(LOADED))
     except Exception:
         if LOADED in told:
             tell(RAISED)

@@ -137,8 +137,21 @@ class AllHooks(Around):
     def around_send(self, message: object) -> Iterator[None]:
         yield
 
+    def __init__(self, work: Workload) -> None:
+        if work.has_jobs:
+            logging.getLogger("flota").setLevel(logging.WARNING)
+            logging.getLogger("flota").addFilter(self._refuse_drops)
+
     def on_outcome(self, outcome: object) -> None:
         pass
+
+    @staticmethod
+    def _refuse_drops(record: logging.LogRecord) -> bool:
+        """Dropped outcomes would make the hook look cheaper than it is."""
+        if getattr(record, "code", None) == "outcomes_dropped":
+            print(record.getMessage(), file=sys.stderr, flush=True)
+            os._exit(1)
+        return record.levelno >= logging.ERROR
 
 
 def connect(url: str, middleware: list[Any] | None) -> "flota.Fleet":
@@ -372,8 +385,8 @@ LIBRARIES: dict[str, Callable[[str, Workload], None]] = {
     "metrics": lambda url, work: uvloop.run(run_flota_async(url, work, [])),
     "no middleware": lambda url, work: uvloop.run(run_flota_async(url, work, [])),
     "around": lambda url, work: uvloop.run(run_flota_async(url, work, [Around()])),
-    "all hooks": lambda url, work: uvloop.run(run_flota_async(url, work, [AllHooks()])),
-    "all hooks on threads": lambda url, work: run_flota(url, work, [AllHooks()]),
+    "all hooks": lambda url, work: uvloop.run(run_flota_async(url, work, [AllHooks(work)])),
+    "all hooks on threads": lambda url, work: run_flota(url, work, [AllHooks(work)]),
     "one task": lambda url, work: uvloop.run(run_flota_tasks(url, work, 1)),
     "100 tasks": lambda url, work: uvloop.run(run_flota_tasks(url, work, 100)),
     "task on threads": lambda url, work: uvloop.run(run_flota_tasks(url, work, 1, on_threads=True)),

@@ -114,7 +114,9 @@ class Client:
         dispatcher = self._loops.get(weakref.ref(loop))
         if dispatcher is None:
             self._sweep()
-            dispatcher = self._loops[weakref.ref(loop)] = LoopDispatcher(self.background.queue.another(), loop)
+            # The threads that report outcomes must keep up with the loop's handlers.
+            dispatcher = LoopDispatcher(self.background.queue.another(), loop, shares_gil=self.outcomes.has_hooks)
+            self._loops[weakref.ref(loop)] = dispatcher
         return dispatcher
 
     def close(self, grace: float | None) -> Promise[Event]:

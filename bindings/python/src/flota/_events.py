@@ -27,6 +27,9 @@ Start = Callable[[Queue], int]
 CLOSED: Event = (REJECTED, 0, ("closed", "the client is closed", True), b"")
 # Handlers that never yield make one turn of a loop long, and their acknowledgements must not wait for its end.
 MAX_FLUSH_DELAY = 0.005
+# A loop that is never idle frees the GIL so briefly that other threads neither get it nor ask for it.
+SHARING_PERIOD = 0.005
+SHARING_SECONDS = 0.00001
 
 
 def decode_batch(batch: bytes) -> list[Event]:
@@ -128,8 +131,9 @@ class Dispatcher:
 class LoopDispatcher(Dispatcher):
     """Receives on an event loop, and wakes the client's thread once for each turn of it."""
 
-    def __init__(self, queue: Queue, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, queue: Queue, loop: asyncio.AbstractEventLoop, shares_gil: bool) -> None:
         super().__init__(queue)
+        self._share_at = 0.0 if shares_gil else None
         # A loop that is dropped without being closed must still be freed.
         self._loop = weakref.proxy(loop)
         self._flush_by: float | None = None
@@ -151,5 +155,8 @@ class LoopDispatcher(Dispatcher):
         self.queue.flush()
 
     def _on_readable(self) -> None:
+        if self._share_at is not None and time.monotonic() >= self._share_at:
+            time.sleep(SHARING_SECONDS)
+            self._share_at = time.monotonic() + SHARING_PERIOD
         if not self.receive():
             self._loop.remove_reader(self.queue.fileno())

@@ -30,6 +30,7 @@ _all: "weakref.WeakSet[Outcomes]" = weakref.WeakSet()
 class Outcomes:
     def __init__(self, hooks: Sequence[Callable[[Outcome], object]], receiver: Receiver) -> None:
         self._hooks, self.errands = hooks, Errands(receiver)
+        self.has_hooks = bool(hooks)
         self._backlog: deque[list[Any]] = deque()
         self._dropped, self._warn_at = 0, -math.inf
         _all.add(self)

@@ -1,8 +1,11 @@
 //! Counts, dead letters, replays and pauses of one group.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use bytes::Bytes;
-use flota_core::driver::{Admin, GroupState, Letters, Moment};
-use flota_tokio::{Error, ErrorKind};
+use flota_core::driver::{Admin, Coverage, GroupState, Letters, Moment};
+use flota_tokio::{Error, ErrorKind, MessageId};
 use serde_json::Value;
 
 use crate::options::{Builder, Fields};
@@ -11,6 +14,7 @@ use crate::shared::Shared;
 use crate::{Bridge, Failure, Group, Token};
 
 const DEFAULT_LIMIT: u32 = 100;
+const ROSTER_WAIT: Duration = Duration::from_secs(3);
 
 impl Bridge {
     /// Resolves to `[waiting, running, retrying, scheduled, dead, is paused, is partial]`.
@@ -21,7 +25,9 @@ impl Bridge {
             let (topics, groups) =
                 tokio::try_join!(admin.topics(Some(&topic)), admin.groups(&topic)).map_err(|it| shared.failure(&it))?;
             let (length, scheduled, dead) = topics.first().map_or((0, 0, 0), |it| (it.length, it.scheduled, it.dead));
-            let is_partial = admin.take_coverage().lag_is_lower_bound(&topic, Some(&group));
+            let coverage = admin.take_coverage();
+            let is_partial = coverage.lag_is_lower_bound(&topic, Some(&group))
+                || missed(&admin, &coverage, &shared).await?.is_some();
             let counts = match groups.into_iter().find(|status| status.group == group) {
                 Some(it) => {
                     (it.lag, it.pending, it.retrying, scheduled, dead, it.state == GroupState::Paused, is_partial)
@@ -37,7 +43,10 @@ impl Bridge {
     pub fn dead_letters(&self, group: &Group, options: &str) -> Result<Token, Failure> {
         let (topic, group) = group.names();
         let (letters, limit) = Fields::read(self.shared.dialect, options, |fields| {
-            Ok((selection(fields)?.unwrap_or_default(), fields.count("limit")?.unwrap_or(DEFAULT_LIMIT) as usize))
+            Ok((
+                selection(fields)?.unwrap_or_default().letters,
+                fields.count("limit")?.unwrap_or(DEFAULT_LIMIT) as usize,
+            ))
         })?;
         self.query(async move |shared| {
             let (admin, failure) = (shared.client.admin().allow_partial(), |error: Error| shared.failure(&error));
@@ -48,7 +57,9 @@ impl Bridge {
             {
                 found.extend(page.into_iter().take(limit - found.len()));
             }
-            require_all(&admin, &shared)?;
+            if let Some(broker) = missed(&admin, &admin.take_coverage(), &shared).await? {
+                return Err(Failure::new(ErrorKind::Unavailable, format!("cannot list the dead letters of {broker}")));
+            }
             let describe = |letter: &flota_core::driver::DeadLetter| {
                 let headers = text_headers(letter.headers.iter().map(|(name, value)| (name.as_str(), &**value)));
                 serde_json::json!([
@@ -68,19 +79,23 @@ impl Bridge {
     /// Resolves to the number of replayed dead letters.
     pub fn replay(&self, group: &Group, options: &str) -> Result<Token, Failure> {
         let (topic, group) = group.names();
-        let letters =
-            Fields::read(self.shared.dialect, options, |fields| match (selection(fields)?, fields.flag("all")?) {
-                (Some(_), Some(true)) => {
-                    Err(Failure::invalid("the option all cannot be combined with ids or a filter"))
-                }
-                (letters, Some(true)) => Ok(Some(letters.unwrap_or_default())),
-                (letters, _) => Ok(letters),
-            })?;
-        let letters =
-            letters.ok_or_else(|| Failure::invalid("a replay needs the option ids, task, reason, since or all"))?;
+        let (selected, all) =
+            Fields::read(self.shared.dialect, options, |fields| Ok((selection(fields)?, fields.flag("all")?)))?;
+        let Selection { letters, ids } = match (selected, all == Some(true)) {
+            (Some(_), true) => return Err(Failure::invalid("the option all cannot be combined with ids or a filter")),
+            (None, false) => return Err(Failure::invalid("a replay needs the option ids, task, reason, since or all")),
+            (selected, _) => selected.unwrap_or_default(),
+        };
         self.request(async move |shared| {
-            let replayed = shared.client.admin().replay(&topic, letters.group(group)).await;
-            replayed.map(|swept| swept.done).map_err(|error| shared.failure(&error))
+            let admin = shared.client.admin().allow_partial();
+            let done = admin.replay(&topic, letters.group(group)).await.map_err(|error| shared.failure(&error))?.done;
+            match missed(&admin, &admin.take_coverage(), &shared).await? {
+                Some(broker) if ids.is_none_or(|ids| done < ids) => Err(Failure::new(
+                    ErrorKind::Unavailable,
+                    format!("replayed {done} dead letter(s), but more may be on {broker}"),
+                )),
+                _ => Ok(done),
+            }
         })
     }
 
@@ -98,10 +113,18 @@ impl Bridge {
     }
 }
 
+#[derive(Default)]
+struct Selection {
+    letters: Letters,
+    /// The number of the ids, if there are any.
+    ids: Option<u64>,
+}
+
 /// Returns `None` if no option selects anything.
-fn selection(fields: &mut Fields) -> Result<Option<Letters>, Failure> {
-    let texts =
-        |value: &Value| value.as_array()?.iter().map(|id| id.as_str().map(String::from)).collect::<Option<Vec<_>>>();
+fn selection(fields: &mut Fields) -> Result<Option<Selection>, Failure> {
+    let texts = |value: &Value| {
+        value.as_array()?.iter().map(|id| id.as_str().map(String::from)).collect::<Option<BTreeSet<_>>>()
+    };
     let ids = fields.parse("ids", "a list of ids", texts)?;
     let (task, reason) = (fields.text("task")?, fields.text("reason")?);
     let since = match fields.is_time("since") {
@@ -109,14 +132,20 @@ fn selection(fields: &mut Fields) -> Result<Option<Letters>, Failure> {
         false => fields.duration("since")?.map(Moment::Ago),
     };
     let is_given = ids.is_some() || task.is_some() || reason.is_some() || since.is_some();
-    let letters = ids.map_or_else(Letters::all, Letters::ids);
-    Ok(is_given.then(|| letters.set(task, Letters::task).set(reason, Letters::reason).set(since, Letters::since)))
+    // An id may also be in upper case, or be a unique name, as that of a result in Django is.
+    let spellings = |id: &String| [id.clone(), id.parse().unwrap_or_else(|_| MessageId::of(id.as_bytes())).to_string()];
+    let letters = ids.as_ref().map_or_else(Letters::all, |ids| Letters::ids(ids.iter().flat_map(spellings)));
+    let letters = letters.set(task, Letters::task).set(reason, Letters::reason).set(since, Letters::since);
+    Ok(is_given.then(|| Selection { letters, ids: ids.map(|ids| ids.len() as u64) }))
 }
 
-/// A list that lacks a broker's dead letters would look complete.
-fn require_all(admin: &Admin, shared: &Shared) -> Result<(), Failure> {
-    admin.take_coverage().unavailable().next().map_or(Ok(()), |(broker, cause)| {
-        let message = format!("cannot list the dead letters of {broker}, which is unavailable: {cause}");
-        Err(Failure::new(ErrorKind::NoBroker, shared.dialect.translate(&message)))
-    })
+/// Describes a broker that a call has missed. A dead one soon leaves a discovered fleet, and then only the roster has it.
+async fn missed(admin: &Admin, coverage: &Coverage, shared: &Shared) -> Result<Option<String>, Failure> {
+    if let Some((broker, cause)) = coverage.unavailable().next() {
+        return Ok(Some(format!("{broker}, which is unavailable: {}", shared.dialect.translate(cause))));
+    }
+    let vanished = admin.wait_for_roster(ROSTER_WAIT).await.map_err(|error| shared.failure(&error))?;
+    Ok(vanished
+        .first()
+        .map(|it| format!("{}, which is in the roster but is not announced; see `flota doctor`", it.address)))
 }

@@ -42,11 +42,14 @@ impl Bridge {
 }
 
 impl Logins {
-    pub(crate) fn install(self: &Arc<Self>, options: Options) -> Options {
+    pub(crate) fn install(self: &Arc<Self>, options: Options, default_user: String) -> Options {
         let logins = Arc::clone(self);
         options.credentials_for(PERIOD, move |broker| {
-            let answer = logins.ask(&broker);
-            async move { Ok(answer.await.map_err(|_| "the client is closed")??) }
+            let (answer, default_user) = (logins.ask(&broker), default_user.clone());
+            async move {
+                let Credentials { user, password } = answer.await.map_err(|_| "the client is closed")??;
+                Ok(Credentials { user: if user.is_empty() { default_user } else { user }, password })
+            }
         })
     }
 

@@ -2,18 +2,20 @@
 
 use std::fmt::Debug;
 use std::io::Write;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use flota_tokio::diagnostic::Level;
-use flota_tokio::{Client, Diagnostic, Diagnostics, ErrorKind};
+use flota_tokio::{Client, Diagnostic, Diagnostics, ErrorKind, HealthStatus};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 
+use crate::blocking::HUNG;
 use crate::events::{Events, Kind};
 use crate::losses::Losses;
 use crate::options::Fields;
@@ -39,7 +41,11 @@ impl Bridge {
     pub fn health(&self) -> Result<Token, Failure> {
         self.request(async |shared| {
             let health = shared.client.health().await;
-            let reasons: Vec<_> = health.reasons().iter().map(|reason| describe(reason, shared.dialect)).collect();
+            let mut reasons: Vec<_> = health.reasons().iter().map(|reason| describe(reason, shared.dialect)).collect();
+            if shared.is_hung.load(Ordering::Relaxed) {
+                reasons.insert(0, warning("consumer_stuck", HUNG));
+                return Ok((HealthStatus::Failed.to_string(), false, false, reasons));
+            }
             Ok((health.status().to_string(), health.is_live(), health.is_ready(), reasons))
         })
     }
@@ -84,15 +90,19 @@ pub(crate) async fn watch_handlers(shared: Arc<Shared>) {
         }
         let health = shared.client.health().await;
         let Some(stuck) = health.reasons().iter().find(|reason| reason.code() == "consumer_stuck") else { continue };
-        let taken = shared.events.taken();
-        shared.events.push(Kind::Log, Token(0), describe(stuck, shared.dialect), b"");
-        sleep(WATCH_PERIOD).await;
-        if shared.events.taken() == taken {
-            // The host is blocked, and so is its logger. A full pipe must not block this thread too.
-            let line = format!("flota: {stuck} [consumer_stuck]\n");
-            let _ = spawn_blocking(move || std::io::stderr().write_all(line.as_bytes())).await;
-        }
+        report_stuck(&shared, &shared.dialect.translate(&stuck.to_string())).await;
         sleep(WARNING_PAUSE).await;
+    }
+}
+
+pub(crate) async fn report_stuck(shared: &Shared, message: &str) {
+    let taken = shared.events.taken();
+    shared.events.push(Kind::Log, Token(0), warning("consumer_stuck", message), b"");
+    sleep(WATCH_PERIOD).await;
+    if shared.events.taken() == taken {
+        // The host is blocked, and so is its logger. A full pipe must not block this thread too.
+        let line = format!("flota: {message} [consumer_stuck]\n");
+        let _ = spawn_blocking(move || std::io::stderr().write_all(line.as_bytes())).await;
     }
 }
 

@@ -164,6 +164,18 @@ impl Handlers {
         own.peek().is_some() && own.all(|call| call.overdue.as_ref().is_some_and(is_stuck))
     }
 
+    /// The oldest call that was taken back from a runner that goes on, and that the host has still not reached.
+    pub(crate) fn oldest_ignored(&self, runners: &Runners) -> Option<u64> {
+        let mut withdrawn = lock(&self.withdrawn);
+        withdrawn.retain(|_, runner| runners.takes_work(*runner));
+        withdrawn.keys().map(|call| call.0).min()
+    }
+
+    /// The time for which the oldest handler has been running.
+    pub(crate) fn longest_run(&self) -> Duration {
+        lock(&self.calls).values().filter_map(|call| call.begun_at).min().map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
     /// The oldest call of each runner that has not begun.
     pub(crate) fn oldest_waiting(&self) -> HashMap<Token, Oldest> {
         let mut all: HashMap<Token, Oldest> = HashMap::new();
@@ -242,7 +254,10 @@ impl<'a> Offer<'a> {
         let mut calls = lock(&self.shared.handlers.calls);
         let Some(call) = calls.get_mut(&self.token) else { return };
         match (call.has_begun(), call.job.as_ref().is_some_and(|job| job.is_cancelled())) {
-            (false, false) if has_timed_out => call.settle(Outcome::Blocked),
+            (false, false) if has_timed_out => {
+                lock(&self.shared.handlers.withdrawn).insert(self.token, call.runner);
+                call.settle(Outcome::Blocked);
+            }
             (false, _) => call.release(),
             (true, true) => self.signal("cancelled", "the job was cancelled, or has lost its permit"),
             (true, false) if has_timed_out => {

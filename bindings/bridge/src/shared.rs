@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use flota_tokio::{Client, ConnectError, Error, ErrorKind};
@@ -16,6 +16,7 @@ use crate::diagnostics::{Log, capture_warnings};
 use crate::events::{Events, Kind};
 use crate::handlers::Handlers;
 use crate::monitoring::Process;
+use crate::options::Builder;
 use crate::options::connection::Connection;
 use crate::outcomes::Outcomes;
 use crate::runners::Runners;
@@ -44,6 +45,8 @@ pub(crate) struct Parts {
     pub(crate) abortable: Mutex<HashMap<Token, AbortHandle>>,
     /// The handlers that a stop has kept from finishing.
     pub(crate) interrupted: AtomicU64,
+    /// Whether the host has stopped taking calls, for a reason other than a handler.
+    pub(crate) is_hung: AtomicBool,
     tokens: AtomicU64,
     driver: Arc<Task>,
 }
@@ -62,7 +65,7 @@ impl Shared {
         let (options, warnings) = capture_warnings(|| connection.options());
         let options = options.map_err(|error| connection.explain(&error))?;
         let (logins, process) = (Arc::<Logins>::default(), Process::current());
-        let options = if connection.asks_for_credentials { logins.install(options) } else { options };
+        let options = options.set(connection.callback_user.clone(), |options, user| logins.install(options, user));
         let backlog = Backlog::new(&options.config().limits, connection.pending_bytes());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::system)?;
         let connected = with_local_recorder(&process.registry, || {
@@ -87,6 +90,7 @@ impl Shared {
             outcomes: OnceLock::new(),
             abortable: Mutex::default(),
             interrupted: AtomicU64::new(0),
+            is_hung: AtomicBool::new(false),
             tokens: AtomicU64::new(1),
             driver: Task::spawn(runtime.handle(), Box::pin(driver)),
         });

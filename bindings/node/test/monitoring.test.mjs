@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import test from 'node:test';
+import { setTimeout } from 'node:timers/promises';
 
 import { FlotaError, InvalidInput, Worker } from 'flota';
 
@@ -47,6 +48,18 @@ test('the liveness probe fails for a stuck handler, and the worker still stops',
   assert.match((await child.get('/healthz'))[1], /consumer_stuck/);
   child.kill();
   await eventually(() => child.output === 'closed\n');
+});
+
+test('the liveness probe fails if something other than a handler blocks the event loop for good', async (t) => {
+  const fleet = start(t);
+  const block = `() => { fs.writeSync(1, 'blocked'); Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0); }`;
+  const child = await worker(t, fleet, `{ handlerTimeout: '1h' }`, `() => void setImmediate(${block})`);
+  await fleet.topic('t').send(1);
+  await eventually(() => child.output === 'blocked');
+  await fleet.topic('t').send(2);
+  await setTimeout(30_000);
+  await eventually(() => child.errors.includes('[consumer_stuck]'));
+  assert.match((await child.get('/healthz')).join(), /^503,failed\nconsumer_stuck: the event loop/);
 });
 
 test('a stopping worker is live but not ready, and then closes its port', async (t) => {

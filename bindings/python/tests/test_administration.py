@@ -3,10 +3,12 @@
 import asyncio
 import contextlib
 import logging
+import os
 import re
 import subprocess
 import threading
 from datetime import datetime, timedelta, timezone
+from signal import SIGKILL
 from uuid import UUID
 
 import pytest
@@ -182,3 +184,44 @@ def test_the_brokers_of_a_test_need_no_credentials(flota_brokers):
     asked = []
     assert flota.connect(credentials=asked.append).topic("t").send(1).id
     assert not asked
+
+
+def test_an_id_may_be_in_upper_case_or_a_unique_name(fleet):
+    topic = fleet.topic("t")
+    group, plain = topic.group("g", max_deliveries=1), topic.send(1)
+    topic.send(2, unique="order-17")
+    with flota.Worker(group.handler(lambda job: 1 / 0)):
+        until(lambda: group.counts().dead == 2)
+    assert [it.data for it in group.dead_letters(ids=[plain.id.upper()])] == [1]
+    assert group.replay(ids=["order-17", "unknown"]) == 1
+
+
+def test_a_callback_without_a_user_gets_that_of_the_options(monkeypatch):
+    monkeypatch.setenv("FLOTA_USER", "nobody")
+    with redis_server("--requirepass", "other", "--user", "app", "on", ">secret", "~*", "&*", "+@all") as server:
+        with flota.connect(server.address, user="app", credentials=lambda _: {"password": "secret"}) as fleet:
+            fleet.ready(PATIENCE)
+        with flota.connect(server.address, credentials=lambda _: {"user": "app", "password": "secret"}) as fleet:
+            fleet.ready(PATIENCE)
+
+
+def test_a_broker_that_has_vanished_from_a_bootstrapped_fleet_is_missed():
+    with contextlib.ExitStack() as stack:
+        servers, announcers = [stack.enter_context(redis_server()) for _ in range(2)], []
+        for server in servers:
+            command = ["announce", "--redis", server.address, "--advertise", server.address]
+            announcers.append(subprocess.Popen([os.environ["FLOTA_BIN"], *command, "--bootstrap", servers[0].address]))
+            stack.callback(announcers[-1].wait)
+            stack.callback(announcers[-1].kill)
+        listed = [os.environ["FLOTA_BIN"], "roster", "--broker", servers[0].address]
+        until(lambda: servers[1].address in subprocess.run(listed, capture_output=True, text=True, check=False).stdout)
+        announcers[1].kill()
+        servers[1].signal(SIGKILL)
+        fleet = stack.enter_context(flota.connect(bootstrap=servers[0].address))
+        group = fleet.topic("t").group("g")
+        fleet.ready(PATIENCE)
+        assert group.counts().is_partial
+        with pytest.raises(flota.FlotaError, match=f"cannot list the dead letters of {servers[1].address}"):
+            group.dead_letters()
+        with pytest.raises(flota.FlotaError, match=f"replayed 0 .* more may be on {servers[1].address}"):
+            group.replay(all=True)

@@ -9,6 +9,7 @@ use flota_tokio::probes::Report;
 
 use super::registry::Registry;
 use super::series::Series;
+use crate::blocking::HUNG;
 use crate::lock;
 use crate::shared::Shared;
 
@@ -50,6 +51,11 @@ impl Process {
         self.attempts.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// The time for which the oldest handler of any client has been running.
+    pub(crate) fn longest_run(&self) -> Duration {
+        self.clients().iter().map(|client| client.handlers.longest_run()).max().unwrap_or_default()
+    }
+
     pub(super) fn attempts(&self) -> u64 {
         self.attempts.load(Ordering::Relaxed)
     }
@@ -64,6 +70,9 @@ impl Process {
 
     pub(super) async fn health(&self) -> Report {
         let (mut report, clients) = (Report::default(), self.clients());
+        if clients.iter().any(|client| client.is_hung.load(Ordering::Relaxed)) {
+            report.add(HealthStatus::Failed, [format!("consumer_stuck: {HUNG}")]);
+        }
         report.add_clients(&clients.iter().map(|shared| shared.client.clone()).collect::<Vec<_>>()).await;
         report
     }

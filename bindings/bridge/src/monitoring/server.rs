@@ -42,7 +42,7 @@ struct Subject {
 impl MetricsServer {
     /// Binds `IP:PORT`. The answers are about `children`, or else about the clients of this process.
     pub fn start(address: &str, children: Option<&Children>) -> Result<Self, Failure> {
-        let address: SocketAddr = address.parse().map_err(|_| {
+        let address: SocketAddr = address.replacen("localhost:", "127.0.0.1:", 1).parse().map_err(|_| {
             Failure::invalid(format!(
                 "the address for metrics must be IP:PORT, such as 0.0.0.0:9464, not {address:.80?}"
             ))

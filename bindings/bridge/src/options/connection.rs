@@ -39,9 +39,10 @@ pub(crate) struct Connection {
     body_bytes: Option<u32>,
     pending_bytes: Option<u32>,
     slow_when_failing: Option<bool>,
-    /// The host replaces these two options with whether it has a listener of outcomes, and a callback.
+    /// The host replaces the option `middleware` with this.
     pub(crate) wants_outcomes: bool,
-    pub(crate) asks_for_credentials: bool,
+    /// `None` without the option `credentials`. Otherwise the user, if the callback names none.
+    pub(crate) callback_user: Option<String>,
 }
 
 type Given = HashMap<&'static str, (String, String)>;
@@ -52,16 +53,17 @@ impl Connection {
             fields.exclusive("credentials", "password")?;
             fields.exclusive("credentials", "password_file")?;
             let asks_for_credentials = fields.flag("credentials")? == Some(true);
-            let given = variables(fields.of_host("logger"))?;
+            let mut given = variables(fields.of_host("logger"))?;
             if SOURCES.iter().any(|source| given.contains_key(source)) {
                 env.retain(|name, _| !SOURCES.contains(&name.as_str()));
             }
             if given.contains_key("FLOTA_PASSWORD") {
                 env.remove("FLOTA_PASSWORD_FILE");
             }
-            if asks_for_credentials {
+            let callback_user = asks_for_credentials.then(|| {
                 env.retain(|name, _| !["FLOTA_PASSWORD", "FLOTA_PASSWORD_FILE"].contains(&name.as_str()));
-            }
+                given.remove("FLOTA_USER").map(|(_, user)| user).or(env.remove("FLOTA_USER")).unwrap_or_default()
+            });
             Ok(Self {
                 dialect,
                 env,
@@ -72,7 +74,7 @@ impl Connection {
                 pending_bytes: fields.count("pending_bytes")?,
                 slow_when_failing: fields.flag("slow_when_failing")?,
                 wants_outcomes: fields.flag("middleware")? == Some(true),
-                asks_for_credentials,
+                callback_user,
             })
         })
     }

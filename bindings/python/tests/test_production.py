@@ -16,7 +16,7 @@ import flota
 from flota._supervision import EXIT_MARGIN
 
 APP = """
-    import ctypes, os, subprocess, threading, time
+    import concurrent.futures, ctypes, os, subprocess, threading, time
     import flota
 
     def say(text):
@@ -34,7 +34,8 @@ APP = """
         elif job.data == "leave a process":
             say(f"left {subprocess.Popen(['sleep', '300']).pid}")
         elif job.data == "hang" and job.attempt == 1:
-            threading.Event().wait()
+            # Python joins the threads of an executor before it exits.
+            concurrent.futures.ThreadPoolExecutor().submit(threading.Event().wait).result()
         elif job.data == "hold the GIL" and job.attempt == 1:
             ctypes.PyDLL(None).system(b"sleep 300")
         say(f"finished {job.data}, attempt {job.attempt},")

@@ -10,6 +10,7 @@ from typing import Any, NoReturn
 
 from . import Task, Tasks, Worker, _supervisor
 from ._flags import FlagError, Flags
+from ._supervised import exit_if_stuck
 
 _EXPECTED = "a set of tasks, a flota.Worker, a handler, or a function without arguments that returns a Worker"
 
@@ -98,9 +99,11 @@ def _main() -> int:
         flags = Flags.read(vars(arguments))
         if _supervisor.is_supervisor(flags):
             _configure_logging(arguments.log_level)
-        return _supervisor.run(make_worker, flags)
+        status = _supervisor.run(make_worker, flags)
     except FlagError as error:
         parser.error(str(error))
+    exit_if_stuck()
+    return status
 
 
 if __name__ == "__main__":

@@ -34,6 +34,12 @@ def after_clients(hook: Callable[[], None]) -> None:
     _last_hooks[os.getpid()] = hook
 
 
+def exit_without_threads() -> None:
+    """Runs the exit hooks and ends the process. Python would first wait for the threads of every executor."""
+    atexit._run_exitfuncs()
+    _exit_now(1 if "flota_exit_status" in vars(sys) else 0)
+
+
 def _close_all() -> int:
     """Returns the exit status that the clients call for."""
     clients = [client for reference in _clients.valuerefs() if (client := reference()) and client.pid == os.getpid()]

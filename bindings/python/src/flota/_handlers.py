@@ -10,6 +10,7 @@ import logging
 import os
 import sys
 import types
+import weakref
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, field
@@ -42,6 +43,7 @@ current: ContextVar[Job[Any] | None] = ContextVar("flota_job", default=None)
 
 # Called when a stop interrupts a handler.
 stop_listeners: list[Callable[[], None]] = []
+_timed_out: weakref.WeakSet[Call] = weakref.WeakSet()
 
 # A child that returns from a handler must neither settle its job nor begin another.
 os.register_at_fork(after_in_child=on_fork)
@@ -109,7 +111,17 @@ def is_async(function: Callable[..., object]) -> bool:
 class Call:
     """One call of a handler."""
 
-    __slots__ = ("_dispatcher", "_event", "_has_task_started", "_is_suspect", "_snooze", "_source", "aborted", "task")
+    __slots__ = (
+        "__weakref__",
+        "_dispatcher",
+        "_event",
+        "_has_task_started",
+        "_is_suspect",
+        "_snooze",
+        "_source",
+        "aborted",
+        "task",
+    )
 
     def __init__(self, dispatcher: Dispatcher, source: Source, event: Event) -> None:
         self._dispatcher, self._source, self._event = dispatcher, source, event
@@ -188,7 +200,9 @@ class Call:
                 self.task.cancel()
             if not self._has_task_started:
                 self.task = None  # Its traceback will refer to this call.
-        if code == "stopped":
+        if code == "handler_timeout":
+            _timed_out.add(self)
+        elif code == "stopped":
             for listener in stop_listeners:
                 listener()
         if code != "cancelled":
@@ -237,6 +251,11 @@ class Call:
         details = self._event[2][1]
         job = f" (job {details[0]}, attempt {details[3]})" if self._source.has_jobs else ""
         log(level, code, f"the handler of {self._source.title}{job} {predicate}", error)
+
+
+def has_overdue_call() -> bool:
+    """Whether a handler is still running after its timeout."""
+    return any(call._event[1] in call._dispatcher.interrupts for call in _timed_out.copy())
 
 
 def _call(hooks: Sequence[Around], job: Any, function: Callable[[Any], Any], argument: object) -> object:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from . import _exit, _signals
 from ._errors import checked
-from ._handlers import stop_listeners
+from ._handlers import has_overdue_call, stop_listeners
 from ._native import Reporter
 
 if TYPE_CHECKING:
@@ -69,6 +69,13 @@ def work_as_child(make_worker: Callable[[], Worker]) -> None:
         # Neither the parent's signals nor a service manager's may interrupt the exit hooks.
         for number in _signals.DEFAULTS:
             signal.signal(number, lambda *_: None)
+    exit_if_stuck()
+
+
+def exit_if_stuck() -> None:
+    """After a stop, a handler that is stuck on another thread must not keep the process and its job."""
+    if has_overdue_call():
+        _exit.exit_without_threads()
 
 
 def _die_with_parent(parent: int) -> None:

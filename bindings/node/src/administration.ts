@@ -83,7 +83,7 @@ export class Administered {
     return (await this.#client.request<number>((native) => native.replay(this.#group, encodeOptions(options)))).value;
   }
 
-  /** Stops all workers of the group within about a second. Running jobs finish, and sends go on. Rejects if the group has never run. */
+  /** Makes all workers stop fetching within about a second. They finish the jobs that they have. Rejects if none has ever run. */
   async pause(): Promise<void> {
     await this.#client.request((native) => native.setPaused(this.#group, true));
   }

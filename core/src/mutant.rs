@@ -277,6 +277,7 @@ mutants! {
     PostponingUsesAttempt, "postponing-uses-attempt", "a worker retries a task that it does not know, as after a failure";
     DuplicateHasOutcome, "duplicate-has-outcome", "a skipped duplicate is reported as a job that is done";
     CrashHasNoOutcome, "crash-has-no-outcome", "a dead letter that a claim makes after crashes is not reported";
+    HandoverForgetsDelay, "handover-forgets-delay", "the next consumer runs a blocking retry at once";
     OneRecordBroker, "one-record-broker", "limits, ticks and cancel marks are checked on one broker instead of two";
     TenantsShareQueue, "tenants-share-queue", "all tenants wait in one queue";
     PutBackOvertaken, "put-back-overtaken", "a message that waits for a limit is overtaken by the next of its key";

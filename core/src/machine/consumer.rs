@@ -125,6 +125,8 @@ struct Consumer {
     shortage: shortage::Shortage,
     /// `None` unless a backlog is being claimed.
     round: Option<claim::Round>,
+    /// While the entries of a claim are delivered, when the blocking retries among them are due.
+    claimed_retries: BTreeMap<StreamId, Mono>,
     /// The number of [suspects](claim::SUSPECT_FROM) in flight.
     suspects: u32,
     holder: suspects::Holder,
@@ -347,7 +349,8 @@ impl Consumers {
             consumer.retry_in_queue(id, held, &verdict, confirm, deliveries, cx);
         } else {
             let started = held.charge != Charge::Snoozed;
-            if redelivery == Redelivery::ByNextOwner {
+            if let (Redelivery::ByNextOwner, Verdict::Retry { after: Some(after), .. }) = (redelivery, &verdict) {
+                consumer.queues.set_due(id, cx.now.mono + *after);
                 consumer.outcomes.confirm(held.outcome.conclude(held.attempt, &verdict, false));
             }
             let verdict = if redelivery == Redelivery::ViaBroker { verdict } else { Verdict::Release { started } };
@@ -620,6 +623,7 @@ impl Consumer {
             counts_last_attempt_later: false,
             shortage: shortage::Shortage::default(),
             round: None,
+            claimed_retries: BTreeMap::new(),
             suspects: 0,
             holder: suspects::Holder::Vacant,
             dirty: flush::Dirty::default(),

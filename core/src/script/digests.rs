@@ -7,7 +7,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "b6fa0f9ca844287ae2c38983ead849e73c1abeb9", // CallRecover
     "3dd098331d2a09c7f68f972d6e85f32aad01d75f", // CallTake
     "4da108c3bd8bb09399ca49208f2a37a7417edfe6", // Cancel
-    "ba92a54aa5b2c43884f316be5f572f2253ff79da", // Claim
+    "7ca34d3dbbb974f0bd8de6a4376879ba582131fd", // Claim
     "0a16627dea851e822332eec4bcc83255c0da7836", // Dead
     "659ba0a6c086fd5dae6143511a85433274f81cd9", // Due
     "8d113ec776a767d281b3a8d2304610b9eb81e48d", // Ensure
@@ -23,7 +23,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "cdebfb8d884e1942b217282f45a3f9d7fc2a4095", // Put
     "2c1234e39422010059dee230f18226ab89d1ab46", // Reap
     "b5ec40bfc0220ea3c679c9710f0aa2cac4764ed5", // Rejoin
-    "ed55e33b33e4f557d260e54f4a560b4020780945", // Release
+    "3fd069ada530c7b5273e0f722b2fadddbfb8ed8e", // Release
     "fe9b58d8d3a725007d6a78b626d6119134aad6b4", // Renew
     "a139ce94b90fa5cde6bf70516cd1d90d34d0c98e", // Replay
     "883a05834e756c611a72a4470de36b9381221c33", // Retry
@@ -72,7 +72,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "55e424e9cccb350acb70c6f88a617c39b36885a2", // Failures
     "d8457482233fb4c7702c4c1dedfb0a5dc5000c15", // HandledGet
     "c1eb5addba9fcf8bfa2894200d322a071247e80d", // HandledPut
-    "4f6cc974dd2d8e929f3c4b76272f7d32bbbbed29", // JobsPage
+    "53e476548e915d3776eef3276a82df517a574a4d", // JobsPage
     "439fdb489fe4a53a471efeb1c1e99fefc88c8035", // Lag
     "ccda9bd2f542f72bc4e8bfc1efe1ac628256f6ae", // LastBefore
     "6ee3e171b1fdbd789c41d0d1478cafd956adf596", // Mark

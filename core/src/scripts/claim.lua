@@ -7,7 +7,8 @@
 -- deliveries that lib/last_attempt.lua selects. With 'tasks', the limit applies to the entry's own deliveries alone.
 -- A consumer that tracks jobs adds 'track LIFETIME CEILING', as for track.lua.
 -- Reply: {cursor, {{id, deliveries, fields}...}, {dead-lettered ids}, {trimmed ids}}, or {'fenced'}. If 'details' is
--- among the ids, {{message id or '', attempts, task if any} for each dead letter} follows, and 1 if a suspect was left.
+-- among the ids, {{message id or '', attempts, task if any} for each dead letter} follows, then 1 if a suspect was
+-- left, then {{id, ms}...} for the retries that release.lua has marked, and that are not yet due.
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[3], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
 local g, me, from, page = ARGV[1], ARGV[2], ARGV[5], tonumber(ARGV[8])
 local hand = {}
@@ -22,7 +23,7 @@ for _, owner in ipairs(from == '@others' and redis.call('XPENDING', KEYS[1], g)[
 end
 local cursor = #list == page and '(' .. list[page][1] or ''
 local got, dead, lost, room, ordered = {}, {}, {}, tonumber(ARGV[11]), ARGV[12] == '1'
-local deaths, has_left = {}, 0
+local deaths, has_left, delays = {}, 0, {}
 local bytes, stamp = 0, stamper(KEYS[2], 'dead-ms')
 local is_adopted = not string.find(KEYS[1], 'stream:topic:', 1, true)
 local FLOTA_NAME = '%.' .. string.rep('%x', 16) .. '%.%d+$'
@@ -74,7 +75,8 @@ for i, p in ipairs(list) do
       local is_uncounted = is_counted_later(KEYS[1], f, had, hand.uncounted and tonumber(ARGV[9]))
       redis.call('XCLAIM', KEYS[1], g, me, 0, id, 'RETRYCOUNT', is_uncounted and had or had + 1, 'JUSTID')
       got[#got + 1] = { id, had + 1, #e[2] > 500000 and fold(e[2]) or e[2] }
+      if p[2] == '@free' and p[3] >= 9e11 and p[3] < 1e12 then delays[#delays + 1] = { id, 1e12 - p[3] } end
     end
   end
 end
-return hand.details and { cursor, got, dead, lost, deaths, has_left } or { cursor, got, dead, lost }
+return hand.details and { cursor, got, dead, lost, deaths, has_left, delays } or { cursor, got, dead, lost }

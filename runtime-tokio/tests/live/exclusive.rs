@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use flota_tokio::topic::Message;
-use flota_tokio::{Client, Subscription};
+use flota_tokio::{Client, Order, Retry, Subscription};
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
@@ -181,4 +181,21 @@ async fn a_hundred_thousand_pending_messages_are_taken_over_in_short_steps() {
     let calls = crate::support::calls(server, "evalsha");
     assert!(calls.count >= COUNT as u64 / 100, "{calls:?}");
     crate::support::assert_all_short(server, &calls, slow_us);
+}
+
+#[tokio::test]
+async fn the_next_owner_waits_for_the_rest_of_a_blocking_retry() {
+    require_redis!();
+    let (servers, delay) = (Redis::several(1, &[]), Duration::from_secs(8));
+    let topic = client_of(&servers).await.topic("t");
+    let group = topic.group("g").order(Order::Key).on_retry(Retry::Block);
+    topic.send(Message::new("x").key("a")).await.unwrap();
+    let mut first = group.subscribe().await.unwrap();
+    let (job, failed_at) = (within(first.next()).await.unwrap(), Instant::now());
+    job.retry_after("later", delay).await.unwrap();
+    first.close(delay).await.unwrap();
+
+    let mut second = group.subscribe().await.unwrap();
+    assert_eq!(within(second.next()).await.unwrap().attempt(), 2);
+    assert!(failed_at.elapsed() >= delay.mul_f64(0.99), "{:?}", failed_at.elapsed());
 }

@@ -6,9 +6,10 @@
 
 mod rounds;
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 pub(super) use self::rounds::Round;
 use super::deliver::Via;
@@ -21,8 +22,7 @@ use crate::command::{Arg, Command};
 use crate::effect::{Cx, TopicTag};
 use crate::key;
 use crate::mutant::Mutant;
-use crate::op::Order;
-use crate::op::Verdict;
+use crate::op::{Order, Retry, Verdict};
 use crate::output::{Event, Warning};
 use crate::reply::{EntriesBuilder, ErrorClass, Reply, StreamId, View};
 use crate::script::Script;
@@ -458,7 +458,11 @@ impl Consumer {
             let entries = builder.finish();
             cx.stats.claimed += entries.len() as u64;
             self.tally.add(Counted::Claimed, entries.len() as u64);
+            if self.spec.retry == Retry::Block && self.tenancy.is_none() {
+                self.claimed_retries = due_times(details.get(2), cx.now.mono);
+            }
             self.deliver(at, entries, Via::Claim(job.stream), deliveries, cx);
+            self.claimed_retries.clear();
         } else {
             cx.stats.misshapen += 1;
         }
@@ -551,4 +555,14 @@ impl Consumer {
             reader.fetch.shrink_batch(job.reserved);
         }
     }
+}
+
+/// Reads the `{id, delay in ms}` of the claimed retries that are not yet due.
+fn due_times(delays: Option<&View<'_>>, now: Mono) -> BTreeMap<StreamId, Mono> {
+    let due = |delay: View<'_>| {
+        let mut parts = delay.items()?;
+        let id = StreamId::parse(parts.next()?.as_bytes()?)?;
+        Some((id, now + Duration::from_millis(u64::try_from(parts.next()?.as_int()?).ok()?)))
+    };
+    delays.and_then(|delays| delays.items()).into_iter().flatten().filter_map(due).collect()
 }

@@ -83,7 +83,8 @@ impl Consumer {
                     }
                 }
                 Ownership::Owned | Ownership::Draining => {
-                    reader.outbox.release_undelivered(stream, entry, batch.deliveries(index));
+                    let due = self.claimed_retries.remove(&entry);
+                    reader.outbox.release_undelivered(stream, entry, batch.deliveries(index), due);
                 }
             }
         }
@@ -114,7 +115,9 @@ impl Consumer {
         // Only the claim script reports a count. An entry from a read is on its first delivery.
         let count = batch.deliveries(index).max(1);
         // The count includes this delivery.
-        let suspect = count > claim::SUSPECT_FROM;
+        // The handler of a waiting retry has returned, and the wait must not hold up other suspects.
+        let due = if count > 1 { self.claimed_retries.remove(&batch.id(index)) } else { None };
+        let suspect = count > claim::SUSPECT_FROM && due.is_none();
         if suspect {
             self.suspects += 1;
             self.holder.take();
@@ -152,6 +155,9 @@ impl Consumer {
             location: Location::Delivered,
             outcome: self.outcomes.draft(batch, index),
         });
+        if let Some(due) = due {
+            self.queues.set_due(delivery, due);
+        }
         let index = (index + usize::from(cx.mutant(Mutant::BatchIndex))) % batch.len();
         let index = u32::try_from(index).unwrap_or(u32::MAX);
         let (sub, batch) = (self.id, batch.clone());

@@ -6,7 +6,8 @@
 //! or hands over the partition.
 //!
 //! A blocking retry stays at the head of its queue and is delivered again when it is due. Only then is the attempt
-//! recorded on the broker, so a crash during the delay costs no attempt, and a crash in the handler counts once.
+//! recorded on the broker, so a crash during the delay costs no attempt, and a crash in the handler counts once. If
+//! the message is released meanwhile, the broker keeps the rest of the delay for the next consumer.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -25,6 +26,7 @@ use crate::op::{Order, Retry, Settled, Verdict};
 use crate::output::{Delivery, Event};
 use crate::script::Script;
 use crate::session::Counted;
+use crate::time::Mono;
 
 /// Identifies an ordering queue. Keys with equal hashes share a queue, which costs only concurrency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +51,8 @@ pub(super) struct OrderingQueues {
     waiting: usize,
     /// Messages that block their queues until their retries are due.
     retrying: BTreeMap<DeliveryId, Delivery>,
+    /// When the retries of those messages are due, and of claimed ones that have not reached the head of their queue.
+    due: BTreeMap<DeliveryId, Mono>,
     /// Copies of delivered messages, kept if a retry or release may have to deliver them again.
     delivered: BTreeMap<DeliveryId, Delivery>,
 }
@@ -156,6 +160,15 @@ impl OrderingQueues {
         waiting.iter().map(|delivery| delivery.delivery).collect()
     }
 
+    pub(super) fn set_due(&mut self, id: DeliveryId, due: Mono) {
+        self.due.insert(id, due);
+    }
+
+    #[inline]
+    pub(super) fn take_due(&mut self, id: DeliveryId) -> Option<Mono> {
+        if self.due.is_empty() { None } else { self.due.remove(&id) }
+    }
+
     /// Drops the copy of a message that will not be delivered again from its queue.
     pub(super) fn forget(&mut self, id: DeliveryId) {
         self.delivered.remove(&id);
@@ -205,8 +218,7 @@ impl Consumer {
             None => Some(delivery),
         };
         let Some(delivery) = now else { return Location::Waiting };
-        self.emit_delivery(delivery, cx);
-        Location::Delivered
+        self.emit_delivery(delivery, cx)
     }
 
     /// The most messages of one queue that the application may have at a time.
@@ -215,11 +227,17 @@ impl Consumer {
         if one { 1 } else { self.spec.per_key.unwrap_or(u32::MAX).max(1) }
     }
 
-    fn emit_delivery(&mut self, delivery: Delivery, cx: &mut Cx<'_>) {
+    fn emit_delivery(&mut self, delivery: Delivery, cx: &mut Cx<'_>) -> Location {
         if self.spec.retry == Retry::Block || self.spec.order != Order::None {
+            if let Some(&due) = self.queues.due.get(&delivery.delivery) {
+                self.plan(due, Task::Redeliver(delivery.delivery), cx);
+                self.queues.retrying.insert(delivery.delivery, delivery);
+                return Location::AwaitingRetry;
+            }
             self.queues.delivered.insert(delivery.delivery, delivery.clone());
         }
         cx.event(Event::Delivery(delivery));
+        Location::Delivered
     }
 
     /// Delivers the next message of a queue after one was settled.
@@ -232,10 +250,8 @@ impl Consumer {
             if self.drop_expired(&next, deliveries, cx) {
                 continue;
             }
-            if let Some(held) = deliveries.get_mut(next.delivery) {
-                held.location = Location::Delivered;
-            }
-            return self.emit_delivery(next, cx);
+            let (id, location) = (next.delivery, self.emit_delivery(next, cx));
+            return deliveries.get_mut(id).into_iter().for_each(|held| held.location = location);
         }
     }
 
@@ -342,6 +358,9 @@ impl Consumer {
         (delivery.delivery, delivery.deliveries, delivery.attempt) = (again, count, attempt);
         self.move_dedupe_lock(id, again);
         self.queues.retrying.insert(again, delivery);
+        if has_returned {
+            self.queues.set_due(again, due);
+        }
         self.plan(due, Task::Redeliver(again), cx);
         cx.stats.blocked += 1;
         self.tally.add(Counted::Retried, u64::from(matches!(verdict, Verdict::Retry { .. })));
@@ -353,6 +372,7 @@ impl Consumer {
     /// Delivers a message whose blocking retry is due, and records the attempt on the broker.
     pub(super) fn redeliver(&mut self, id: DeliveryId, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(delivery) = self.queues.retrying.remove(&id) else { return };
+        self.queues.take_due(id);
         let queue = deliveries.get(id).and_then(|held| held.queue);
         if self.drop_expired(&delivery, deliveries, cx) {
             return self.advance_queue(queue, deliveries, cx);

@@ -30,6 +30,7 @@ use crate::op::{Settled, Verdict};
 use crate::output::Event;
 use crate::reply::{Reply, StreamId};
 use crate::session::Ignored;
+use crate::time::Mono;
 
 /// This many retries may wait in place on one broker before they reduce its credit. The client keeps only their ids.
 const RETRIES_IN_PLACE: usize = 1_000;
@@ -64,8 +65,8 @@ impl Outbox {
     }
 
     /// Queues the release of an entry that was fetched but never reached the application.
-    pub(super) fn release_undelivered(&mut self, stream: u16, id: StreamId, deliveries: u32) {
-        self.releases.push(stream, id, deliveries.saturating_sub(1));
+    pub(super) fn release_undelivered(&mut self, stream: u16, id: StreamId, deliveries: u32, due: Option<Mono>) {
+        self.releases.push(stream, id, deliveries.saturating_sub(1), due);
     }
 
     /// Whether the broker has confirmed every settlement.
@@ -172,6 +173,9 @@ impl Consumer {
         if held.suspect {
             self.suspects = self.suspects.saturating_sub(1);
         }
+        // Tenant queues do not keep a delay.
+        let due =
+            self.queues.take_due(id).filter(|_| self.tenancy.is_none() && !cx.mutant(Mutant::HandoverForgetsDelay));
         let confirm = confirm.then_some(id);
         let Some(reader) = self.readers.get_mut(held.reader) else { return };
         reader.held = reader.held.saturating_sub(1);
@@ -214,7 +218,7 @@ impl Consumer {
                 outbox.dead_letters.push(Queued::new(held, confirm, DeadLetter::new(held, reason)));
             }
             Verdict::Release { started } => {
-                outbox.releases.push(stream, entry, held.counted_deliveries(started));
+                outbox.releases.push(stream, entry, held.counted_deliveries(started), due);
                 if let Some(delivery) = confirm {
                     cx.event(Event::Settled { delivery, result: Settled::Ok });
                 }

@@ -49,6 +49,7 @@ local function add(fields, item, pending)
   if only_task ~= '' and task ~= only_task then return end
   local kept, size = shorten(fields, at)
   local consumer, idle = string.sub(pending[2] or '', 1, longest), math.max(pending[3] or 0, 0)
+  if idle >= 9e11 then idle = 0 end -- release.lua has stored a retry's delay in it
   jobs[#jobs + 1] = { rank, kept, size, id, item, consumer, idle, pending[4] or 0, string.sub(task, 1, longest) }
 end
 

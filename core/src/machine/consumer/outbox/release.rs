@@ -1,6 +1,7 @@
 //! Releases unprocessed entries: a script assigns them to the consumer `@free`, from which any consumer may claim at
 //! once.
 
+use alloc::format;
 use alloc::vec::Vec;
 
 use crate::command::Arg;
@@ -10,6 +11,7 @@ use crate::machine::consumer::Consumer;
 use crate::machine::consumer::streams::partition_of;
 use crate::reply::{Reply, StreamId};
 use crate::script::Script;
+use crate::time::Mono;
 
 /// The most entries in one script, which looks up each id separately.
 const BATCH_ENTRIES: usize = 100;
@@ -29,6 +31,8 @@ struct Release {
     id: StreamId,
     /// The deliveries that count towards the limit. The broker's own count may or may not include the last one.
     deliveries: u32,
+    /// When the entry's blocking retry is due.
+    due: Option<Mono>,
 }
 
 impl Releases {
@@ -36,9 +40,9 @@ impl Releases {
         self.queued.resize_with(streams, Vec::new);
     }
 
-    pub(super) fn push(&mut self, stream: u16, id: StreamId, deliveries: u32) {
+    pub(super) fn push(&mut self, stream: u16, id: StreamId, deliveries: u32, due: Option<Mono>) {
         if let Some(entries) = self.queued.get_mut(stream as usize) {
-            entries.push(Release { id, deliveries });
+            entries.push(Release { id, deliveries, due });
             self.queued_len += 1;
         }
     }
@@ -55,14 +59,14 @@ impl Releases {
 
     pub(super) fn requeue_sent(&mut self) {
         if let Some((stream, entries)) = self.sent.take() {
-            entries.into_iter().for_each(|entry| self.push(stream, entry.id, entry.deliveries));
+            entries.into_iter().for_each(|entry| self.push(stream, entry.id, entry.deliveries, entry.due));
         }
     }
 
     /// Moves the unsent entries of `other` to this queue.
     pub(super) fn append(&mut self, other: &mut Self) {
         for (entries, stream) in other.queued.iter_mut().zip(0u16..) {
-            entries.drain(..).for_each(|entry| self.push(stream, entry.id, entry.deliveries));
+            entries.drain(..).for_each(|entry| self.push(stream, entry.id, entry.deliveries, entry.due));
         }
         other.queued_len = 0;
     }
@@ -110,7 +114,12 @@ impl Consumer {
         ];
         for entry in &entries {
             args.push(entry.id.into());
-            args.push(entry.deliveries.into());
+            args.push(match entry.due.filter(|due| *due > cx.now.mono) {
+                Some(due) => {
+                    Arg::Text(format!("{} {}", entry.deliveries, due.since(cx.now.mono).as_millis() + 1).into())
+                }
+                None => entry.deliveries.into(),
+            });
         }
         args.push(u32::from(stream).into());
         reader.outbox.releases.sent = Some((stream, entries));

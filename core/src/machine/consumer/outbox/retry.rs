@@ -84,7 +84,7 @@ impl Outbox {
         }
         let now = cx.now.mono;
         for retry in self.retries.extract_unsent(|retry| retry.due <= now) {
-            self.releases.push(retry.stream, retry.id, retry.detail.deliveries);
+            self.releases.push(retry.stream, retry.id, retry.detail.deliveries, None);
         }
     }
 }

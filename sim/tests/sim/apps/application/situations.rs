@@ -1,7 +1,7 @@
 //! Single situations that the random plans do not reach.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use flota_core::driver::app::{
@@ -233,6 +233,61 @@ fn a_failing_key_does_not_move_its_partition() {
         Ok(())
     };
     Apps::new(0).service("worker", 2, worker).test(test).run().unwrap();
+}
+
+/// Workers are replaced every few seconds, while one job blocks its key with retries that are minutes apart.
+fn deploys_during_blocking_retries(seed: u64) -> Apps {
+    let runs = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&runs);
+    let worker = async move |client: Client, env: Env| -> HandlerResult {
+        let handler = async |job: Job| {
+            runs.lock().unwrap().push((job.text().unwrap().to_string(), job.attempt(), env.now()));
+            if job.body() != b"bad" {
+                return Verdict::Done;
+            }
+            // Some attempts fail only after their worker has begun to stop.
+            sleep((seed % 3) as u32 * 4 * SECOND).await;
+            Verdict::Retry { reason: "later".into(), after: Some(100 * SECOND) }
+        };
+        let group =
+            client.topic("t").partitions(2).group("g").order(Order::Key).on_retry(Retry::Block).max_deliveries(4);
+        let group = [group.clone(), group.clone().track(HOUR), group.dedupe(HOUR)][(seed / 3 % 3) as usize].clone();
+        Worker::new().with(group.run(&handler)).run_until(env.stopping()).await?;
+        client.close(SECOND).await?;
+        Ok(())
+    };
+    let workers = 1 + (seed % 2) as u32;
+    let test = async move |client: Client, env: Env| {
+        let topic = client.topic("t").partitions(2);
+        topic.send_all(["bad", "next"].map(|body| Message::new(body).key("a"))).await;
+        for round in 0..30 {
+            sleep(12 * SECOND).await;
+            env.stop("worker", round % workers, SECOND / 2);
+        }
+        env.settle().await;
+        let runs = seen.lock().unwrap();
+        let order: Vec<_> = runs.iter().map(|(body, attempt, _)| format!("{body} {attempt}")).collect();
+        assert_eq!(order, ["bad 1", "bad 2", "bad 3", "bad 4", "next 1"]);
+        for pair in runs[..4].windows(2) {
+            let waited = pair[1].2.duration_since(pair[0].2).unwrap();
+            assert!(waited >= 99 * SECOND, "a retry ran early, after {waited:?}");
+            assert!(waited <= 130 * SECOND, "a retry ran late, after {waited:?}");
+        }
+        Ok(())
+    };
+    Apps::new(seed).time_limit(HOUR).service("worker", workers, worker).test(test)
+}
+
+#[test]
+fn a_blocking_retry_keeps_its_delay_through_deploys() {
+    check(0..18, deploys_during_blocking_retries).unwrap();
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_handover_that_forgets_a_delay_is_caught() {
+    let mutant = flota_core::mutant::Mutant::HandoverForgetsDelay;
+    super::super::controls::assert_caught(mutant, deploys_during_blocking_retries, "a retry ran early");
 }
 
 #[test]

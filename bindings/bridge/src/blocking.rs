@@ -72,7 +72,7 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
         now += PERIOD;
         let ignored = shared.handlers.oldest_ignored(&shared.runners);
         let is_hung = neglect.is_hung(ignored, ignored.map_or(Duration::ZERO, |_| shared.process.longest_run()), now);
-        if shared.is_hung.swap(is_hung, Ordering::Relaxed) < is_hung {
+        if !shared.is_hung.swap(is_hung, Ordering::Relaxed) && is_hung {
             let reported = Arc::clone(&shared);
             tokio::spawn(async move { report_stuck(&reported, HUNG).await });
         }

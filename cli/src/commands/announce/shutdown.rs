@@ -85,8 +85,10 @@ impl Shutdown {
 
     /// Ends the announcer `client` after the signal `end`.
     pub(super) async fn run(self, end: End, client: Client, signals: &mut Signals) -> Outcome {
+        // `Client::fleet` can lag behind the diagnostic that has reported a replica.
+        let fleet = client.inspect().await.map(|inspection| inspection.fleet).unwrap_or_default();
         // The announcer's view can be a second old, and a promotion in that second must not skip the drain.
-        let replica = if Replica::of(&client.fleet()).is_some() { self.server.as_replica().await } else { None };
+        let replica = if Replica::of(&fleet).is_some() { self.server.as_replica().await } else { None };
         let mut announcer = Announcer { client: Some(client) };
         if let Some(replica) = replica {
             announcer.withdraw().await;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{StatusCode, header};
 use axum::routing::get;
+use flota_core::driver::probes::{BUCKETS, NOT_FOUND, PROMETHEUS_TEXT, SAMPLE_PERIOD};
 use flota_tokio::Client;
-use flota_tokio::probes::{BUCKETS, NOT_FOUND, PROMETHEUS_TEXT, SAMPLE_PERIOD};
 use metrics::{describe_gauge, gauge};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 

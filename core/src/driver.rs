@@ -23,6 +23,9 @@ mod fleet;
 mod inbox;
 mod message;
 pub mod net;
+#[cfg(feature = "metrics")]
+#[doc(hidden)]
+pub mod probes;
 mod ready;
 mod recurring;
 mod reports;

@@ -71,9 +71,6 @@
 //! | `tls-no-provider` | TLS with the crypto provider that your application installs as the rustls default |
 
 mod net;
-#[cfg(feature = "metrics")]
-#[doc(hidden)]
-pub mod probes;
 
 use std::pin::Pin;
 

@@ -3,8 +3,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-pub(crate) use flota_tokio::probes::Probe;
-use flota_tokio::probes::Report;
+pub(crate) use flota_core::driver::probes::Probe;
+use flota_core::driver::probes::Report;
 use flota_tokio::{Client, HealthStatus};
 
 /// The consecutive timeouts after which the handlers of `--exec` or `--post` count as stuck, as for the library's handlers.
@@ -68,7 +68,7 @@ impl Probes {
         if let Some(reason) = state.timeouts.and_then(Timeouts::reason) {
             report.add(HealthStatus::NotReady, [reason]);
         }
-        report.add_clients(&state.clients).await;
+        report.add_clients(&state.clients, tokio::time::sleep).await;
         report
     }
 

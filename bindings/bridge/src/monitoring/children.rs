@@ -6,8 +6,8 @@ use std::io::{BufRead, BufReader, PipeReader, PipeWriter};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use flota_core::driver::probes::{Probe, Report, SAMPLE_PERIOD};
 use flota_tokio::HealthStatus;
-use flota_tokio::probes::{Probe, Report, SAMPLE_PERIOD};
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};

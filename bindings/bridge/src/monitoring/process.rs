@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use flota_core::driver::probes::Report;
 use flota_tokio::HealthStatus;
-use flota_tokio::probes::Report;
 
 use super::registry::Registry;
 use super::series::Series;
@@ -73,7 +73,9 @@ impl Process {
         if clients.iter().any(|client| client.is_hung.load(Ordering::Relaxed)) {
             report.add(HealthStatus::Failed, [format!("consumer_stuck: {HUNG}")]);
         }
-        report.add_clients(&clients.iter().map(|shared| shared.client.clone()).collect::<Vec<_>>()).await;
+        report
+            .add_clients(&clients.iter().map(|shared| shared.client.clone()).collect::<Vec<_>>(), tokio::time::sleep)
+            .await;
         report
     }
 

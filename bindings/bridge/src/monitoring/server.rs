@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use flota_tokio::probes::{NOT_FOUND, PROMETHEUS_TEXT, Probe, Report, SAMPLE_PERIOD};
+use flota_core::driver::probes::{NOT_FOUND, PROMETHEUS_TEXT, Probe, Report, SAMPLE_PERIOD};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;

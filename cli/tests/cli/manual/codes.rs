@@ -16,7 +16,7 @@ const NOT_CODES: &str = "aof_enabled aof_last_bgrewrite_status aof_last_write_st
 #[test]
 fn the_reference_lists_every_diagnostic_code() {
     let others = [sources(&DOCTOR), sources(&[ERROR_KINDS])].concat();
-    let mut texts = sources(&["core/src", "cli/src", "runtime-tokio/src"]);
+    let mut texts = sources(&["core/src", "cli/src"]);
     texts.retain(|text| !others.contains(text));
     let mut codes = codes(DIAGNOSTIC, &texts);
     codes.extend(literals(&sources(&["core/src/diagnostic.rs", "core/src/diagnostic"]).concat()));

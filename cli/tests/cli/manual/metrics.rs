@@ -27,8 +27,5 @@ fn the_monitoring_page_lists_every_alert() {
 
 fn metrics() -> Names {
     // The other names with this prefix, such as a cookie's, have only two words.
-    captures(
-        r#""(flota_[a-z]+_\w+)""#,
-        &sources(&["broadcast/src", "core/src", "cli/src", "runtime-tokio/src"]).concat(),
-    )
+    captures(r#""(flota_[a-z]+_\w+)""#, &sources(&["broadcast/src", "core/src", "cli/src"]).concat())
 }

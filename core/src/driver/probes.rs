@@ -1,11 +1,15 @@
 //! The rules of `/healthz`, `/readyz` and `/metrics`. Only for the command and the packages of other languages.
 
-use std::fmt;
-use std::time::Duration;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use core::future::poll_fn;
+use core::pin::pin;
+use core::task::Poll;
+use core::time::Duration;
 
-use tokio::time::timeout;
-
-use crate::{Client, HealthStatus};
+use super::{Client, HealthStatus};
 
 /// The upper bounds of the latency histograms, in seconds: from a send on one host to a slow handler.
 pub const BUCKETS: [f64; 17] =
@@ -51,10 +55,15 @@ impl Report {
         self.reasons.extend(reasons);
     }
 
-    /// Adds the health of each client.
-    pub async fn add_clients(&mut self, clients: &[Client]) {
+    /// Adds the health of each client. `sleep` is the runtime's, because a blocked driver runs no timer.
+    pub async fn add_clients<S: Future>(&mut self, clients: &[Client], sleep: impl Fn(Duration) -> S) {
         for client in clients {
-            let Ok(health) = timeout(DRIVER_TIMEOUT, client.health()).await else {
+            let (mut health, mut timeout) = (pin!(client.health()), pin!(sleep(DRIVER_TIMEOUT)));
+            let first = poll_fn(|cx| match health.as_mut().poll(cx) {
+                Poll::Ready(health) => Poll::Ready(Some(health)),
+                Poll::Pending => timeout.as_mut().poll(cx).map(|_| None),
+            });
+            let Some(health) = first.await else {
                 let reason = format!("client_blocked: the client's I/O task did not answer within {DRIVER_TIMEOUT:?}");
                 return self.add(HealthStatus::Failed, [reason]);
             };

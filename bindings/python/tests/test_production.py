@@ -295,3 +295,12 @@ def test_the_manifest_of_the_guide_probes_its_command_and_waits_for_its_jobs(bro
         broker.signal(SIGKILL)
         until(lambda: get(address, paths["readiness"])[0] == 503)
         assert get(address, paths["liveness"])[0] == 200
+
+
+def test_a_stuck_job_of_a_worn_child_does_not_count_as_interrupted(start, jobs):
+    program = start("--max-jobs", 1, extra="worker = flota.Worker(handler('jobs', handler_timeout=2))")
+    jobs.send("hang")
+    program.expect("began hang, attempt 1,")
+    jobs.send("one")
+    program.expect("finished hang, attempt 2,")
+    assert "[retirement_interrupted]" not in stop(program)

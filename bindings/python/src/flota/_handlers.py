@@ -41,7 +41,7 @@ STOPS = (Aborted, asyncio.CancelledError)
 # Each call of a handler has its own context.
 current: ContextVar[Job[Any] | None] = ContextVar("flota_job", default=None)
 
-# Called when a stop interrupts a handler.
+# Called when a stop interrupts a handler that is within its timeout.
 stop_listeners: list[Callable[[], None]] = []
 _timed_out: weakref.WeakSet[Call] = weakref.WeakSet()
 
@@ -202,7 +202,7 @@ class Call:
                 self.task = None  # Its traceback will refer to this call.
         if code == "handler_timeout":
             _timed_out.add(self)
-        elif code == "stopped":
+        elif code == "stopped" and self not in _timed_out:
             for listener in stop_listeners:
                 listener()
         if code != "cancelled":

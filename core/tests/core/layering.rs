@@ -29,7 +29,7 @@ const LAYERS: &[&[&str]] = &[
 /// The order of the children of `driver`, with the same rule.
 const DRIVER_LAYERS: &[&[&str]] = &[
     &["app", "testing"],
-    &["worker"],
+    &["probes", "worker"],
     &["tasks"],
     &["recurring"],
     &["admin"],

@@ -55,10 +55,10 @@ choose() {
   [[ $1 != node && $1 != python ]] || PATH=$target/servers/redis-8/bin:$target/release:$PATH
   case $1 in
     rust) full='--rounds 7' short='--rounds 1 --messages 1000' ;;
-    node) program=(node bindings/node/bench/run.mjs) full='--rounds 3 --millions 1' short='--rounds 1 --quick' ;;
+    node) program=(node bindings/node/bench/run.mjs) full='--rounds 3 --millions 10' short='--rounds 1 --quick' ;;
     python)
       program=("$venv/bin/python" bindings/python/bench/run.py)
-      full='--rounds 3 --millions 1' short='--rounds 1 --quick' ;;
+      full='--rounds 3 --millions 10' short='--rounds 1 --quick' ;;
     e2e) always='--contenders raw-usual,raw-64,flota,flota-64' full='--rounds 5' short='--rounds 1 --messages 1000' ;;
     peers)
       program=("$bench" e2e --peers --json)

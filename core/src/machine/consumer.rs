@@ -64,6 +64,7 @@ use core::time::Duration;
 use agenda::Task;
 pub(crate) use job_name::JobName;
 use order::{Location, OrderingQueues, QueueId, Redelivery};
+#[cfg_attr(not(feature = "std"), allow(unreachable_pub, reason = "the driver exports it"))]
 pub use outcomes::JobOutcome;
 use outcomes::{Draft, Outcomes};
 use prefetch::Prefetcher;

@@ -3,6 +3,8 @@
 //! An outcome is created with its delivery, waits in the reader's outbox with the settlement, and then goes to the driver.
 //! A release and a duplicate have none. Outcomes affect no decision, and are not created unless the driver asks for them.
 
+#![cfg_attr(not(feature = "std"), allow(dead_code, unreachable_pub, reason = "only the driver reads outcomes"))]
+
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -43,7 +45,6 @@ struct Source {
     has_tasks: bool,
 }
 
-#[cfg_attr(not(feature = "std"), allow(dead_code, reason = "only the driver reads outcomes"))]
 impl JobOutcome {
     /// The states, as in a job's status.
     pub const STATES: [&'static str; 5] = [DONE, RETRYING, DEAD, CANCELLED, EXPIRED];
@@ -82,7 +83,6 @@ impl Draft {
         self.0.iter_mut().for_each(|outcome| outcome.state = state);
     }
 
-    #[cfg(feature = "std")]
     pub(super) fn set_duration(&mut self, duration: Duration) {
         self.0.iter_mut().for_each(|outcome| outcome.duration = Some(duration));
     }
@@ -156,7 +156,6 @@ pub(super) struct Outcomes {
 }
 
 impl Outcomes {
-    #[cfg(feature = "std")]
     pub(super) fn enabled(topic: &str, group: &Arc<str>, has_tasks: bool) -> Self {
         let source = Source { topic: topic.into(), group: Arc::clone(group), has_tasks };
         Self { source: Some(Arc::new(source)), confirmed: Vec::new() }

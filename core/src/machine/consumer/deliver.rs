@@ -114,9 +114,9 @@ impl Consumer {
         let Some(broker) = reader.broker else { return };
         // Only the claim script reports a count. An entry from a read is on its first delivery.
         let count = batch.deliveries(index).max(1);
-        // The count includes this delivery.
         // The handler of a waiting retry has returned, and the wait must not hold up other suspects.
         let due = if count > 1 { self.claimed_retries.remove(&batch.id(index)) } else { None };
+        // The count includes this delivery.
         let suspect = count > claim::SUSPECT_FROM && due.is_none();
         if suspect {
             self.suspects += 1;

@@ -227,15 +227,23 @@ impl Consumer {
         if one { 1 } else { self.spec.per_key.unwrap_or(u32::MAX).max(1) }
     }
 
+    #[inline(always)]
     fn emit_delivery(&mut self, delivery: Delivery, cx: &mut Cx<'_>) -> Location {
         if self.spec.retry == Retry::Block || self.spec.order != Order::None {
-            if let Some(&due) = self.queues.due.get(&delivery.delivery) {
-                self.plan(due, Task::Redeliver(delivery.delivery), cx);
-                self.queues.retrying.insert(delivery.delivery, delivery);
-                return Location::AwaitingRetry;
-            }
-            self.queues.delivered.insert(delivery.delivery, delivery.clone());
+            return self.emit_in_order(delivery, cx);
         }
+        cx.event(Event::Delivery(delivery));
+        Location::Delivered
+    }
+
+    /// Keeps a copy for a further attempt, or holds the message back until its retry is due.
+    fn emit_in_order(&mut self, delivery: Delivery, cx: &mut Cx<'_>) -> Location {
+        if let Some(&due) = self.queues.due.get(&delivery.delivery) {
+            self.plan(due, Task::Redeliver(delivery.delivery), cx);
+            self.queues.retrying.insert(delivery.delivery, delivery);
+            return Location::AwaitingRetry;
+        }
+        self.queues.delivered.insert(delivery.delivery, delivery.clone());
         cx.event(Event::Delivery(delivery));
         Location::Delivered
     }

@@ -1,7 +1,6 @@
 //! Dead-letters messages: one script copies each entry to the topic's dead-letter stream, and acknowledges it.
 
 use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
 
 use super::copy_queue::BACKOFF;
@@ -127,9 +126,9 @@ impl Consumer {
         let verb = if is_certain { "is" } else { "is probably" };
         let plural = if attempts == 1 { "" } else { "s" };
         let summary = format!("{name} of {source} {verb} a dead letter after {attempts} attempt{plural}");
-        let see = match name {
-            JobName::Message(id) => command("dlq show", &[topic, &String::from_utf8_lossy(id)]),
-            JobName::Entry(_) => command("dlq list", &[topic]),
+        let see = match name.id() {
+            Ok(id) => command("dlq show", &[topic, &id]),
+            Err(_) => command("dlq list", &[topic]),
         };
         Diagnostic::per_message("dead_lettered", &source, &summary, reason).with_remedy(format!("see {see}"))
     }

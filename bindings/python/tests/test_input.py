@@ -2,6 +2,7 @@
 
 import pickle
 import re
+import typing
 from datetime import datetime, timedelta
 
 import pytest
@@ -94,3 +95,7 @@ def test_the_types_declare_exactly_the_options_that_the_bridge_reads(fleet):
             use()
         known = re.search("the options are (.*)", str(raised.value))[1].split(", ")
         assert set(known) - {"brokers"} == declared.__optional_keys__, declared
+
+
+def test_a_program_can_read_the_types_of_the_connection_options():
+    assert typing.get_type_hints(options.ConnectOptions).keys() == options.ConnectOptions.__optional_keys__

@@ -25,8 +25,8 @@ from ._events import (
 )
 from ._exit import close_at_exit
 from ._gevent import has_green_threads
+from ._hooks import Hooks
 from ._log import log_diagnostic
-from ._middleware import Hooks
 from ._native import Queue, Refused
 from ._outcomes import Outcomes
 from ._promise import SIGNAL_CHECK_SECONDS, Promise

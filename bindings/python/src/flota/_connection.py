@@ -15,8 +15,8 @@ from ._arguments import encode_options
 from ._client import Client, handling
 from ._errors import FlotaError, checked, failure_of, invalid
 from ._events import REJECTED, RESOLVED, Event
+from ._hooks import Hooks, expect_callback
 from ._log import log
-from ._middleware import Hooks, expect_callback
 from ._native import Handle, Queue, Refused
 from ._outcomes import reporting
 from ._promise import Promise

@@ -22,9 +22,9 @@ from ._codec import Codec
 from ._connection import Connection
 from ._errors import Aborted, checked, invalid
 from ._events import Dispatcher, Event
+from ._hooks import ENDED, Around, leave
 from ._log import log
 from ._loops import is_task_exiting
-from ._middleware import ENDED, Around, leave
 from ._native import Queue, on_fork
 from ._signals import SecondSignal
 from ._verdicts import Reject, Unreadable, explain, is_deliberate, shorten, verdict_of

@@ -13,8 +13,9 @@ from typing import Any
 
 from . import _django
 from ._errands import Errands
+from ._hooks import log_failure
 from ._log import log
-from ._middleware import Outcome, log_failure
+from ._middleware import Outcome
 from ._receiver import Receiver
 
 # As in the bridge, which limits only the outcomes that the client's thread has not taken.

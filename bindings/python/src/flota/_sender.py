@@ -11,9 +11,10 @@ from ._connection import LazyHandle, Start
 from ._errors import BulkError, FlotaError, failure_of, invalid, to_error
 from ._events import Event, value_of
 from ._gevent import has_green_threads
+from ._hooks import Sending
 from ._log import log
 from ._messages import Stored
-from ._middleware import Outgoing, Sending
+from ._middleware import Outgoing
 from ._native import Refused, is_traceparent
 
 Options = Mapping[str, object]

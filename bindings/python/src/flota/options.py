@@ -8,11 +8,12 @@ from os import PathLike
 from typing import TYPE_CHECKING, Literal, TypedDict
 from uuid import UUID
 
+from ._middleware import Middleware
+
 if TYPE_CHECKING:
     from typing_extensions import Required
 
     from ._group import Pool
-    from ._middleware import Middleware
 
 Duration = float | timedelta | str
 """Seconds, a timedelta, or a text with a unit: "250ms", "30s", "1h 30m", "7d"."""

@@ -78,14 +78,15 @@ catalogue! {
         FreeHandled: "free_handled" uses namespace, memory, padded, payload, payload_trim;
         TakeTurns: "take_turns" uses namespace, memory, fold, payload, json, tenant_queues, tenant_sort, last_attempt;
         Turn: "turn" uses turn_record;
+        // If `NOSCRIPT` reorders two heartbeats, that costs at most a full scan.
+        ListHeartbeat: "list_heartbeat";
     }
-    // The other scripts of the engine. Those of the handshake and of list recovery must not be reordered.
+    // The other scripts of the engine. Those of the handshake, and the cursor of list recovery, must not be reordered.
     #[cfg(true)]
     "scripts" by EVAL {
         CallCensus: "call_census";
         CheckScripts: "check_scripts";
         ListCursor: "list_cursor";
-        ListHeartbeat: "list_heartbeat";
         Listings: "listings";
         Payloads: "payloads" uses payload;
         Positions: "positions";

@@ -38,10 +38,10 @@ pub(super) const DIGESTS: &[&str] = &[
     "0f07cc1c7401b98f91eb41ccec0e134530401d35", // FreeHandled
     "66e86879e7b9957903c3788c803f362f3231f179", // TakeTurns
     "f569e5ec9fa3667fdac41e64ef2d7d18bd1c2fad", // Turn
+    "6a95d4b8549322ba876f3c5ed18208d00b9c7548", // ListHeartbeat
     "7a42e89ebac209cc71b12894aa7a351725172a91", // CallCensus
     "dde236d86a8c69e7d6c425b1d1231c8be9ac81b8", // CheckScripts
     "0bbd18a4b4e994a8dc7ca9f8211fb8cfff172b8c", // ListCursor
-    "6a95d4b8549322ba876f3c5ed18208d00b9c7548", // ListHeartbeat
     "c0c181a28fcdbce9191a62b8a2902315a4f905ee", // Listings
     "1292acc753d7c54d57801c628187cd66d9906851", // Payloads
     "4c781194be1cda1ac29cb1fc873ac6d7938b5de1", // Positions

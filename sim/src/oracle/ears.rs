@@ -177,8 +177,11 @@ impl Ears {
                 let all = self.lying.entry((broker, channel.to_string())).or_default();
                 if self.recovering.contains(&broker) {
                     // The entry survived the crash.
-                    if let Some(known) = all.iter_mut().rev().find(|lying| lying.id == *id && lying.item == item) {
-                        known.gone = None;
+                    if let Some(known) = all.iter().rposition(|lying| lying.id == *id && lying.item == item) {
+                        // A trim removes the oldest entries. So the crash has undone the trim of any later entry, and has
+                        // lost that entry, unless it follows now.
+                        all[known..].iter_mut().for_each(|lying| lying.gone = Some(Gone::Forgotten));
+                        all[known].gone = None;
                     }
                 } else {
                     let is_stamped = fields.iter().step_by(2).any(|name| name == "stored-ms");

@@ -111,6 +111,25 @@ fn broadcasts_trimmed_unread_must_be_reported_as_missed() {
 }
 
 #[test]
+fn a_trim_needs_no_report_if_a_crash_has_undone_it() {
+    // The broker's file has the entry 0, from before the trim, or the entry 3, from after it.
+    for (survivor, violated) in [(0, NOTHING.to_vec()), (3, vec![59])] {
+        let mut bench = bench();
+        (0..4).for_each(|n| stored(&mut bench, 0, n));
+        heard(&mut bench, 0, 0);
+        (0..3).for_each(|n| trimmed(&mut bench, n));
+        bench.see(Host::Broker(0), What::Forgot(1));
+        bench.change(Change::StreamGone { key: Bytes::from_static(KEY) });
+        stored(&mut bench, 0, survivor);
+        if survivor == 3 {
+            heard(&mut bench, 0, 3);
+        }
+        bench.late();
+        assert_eq!(bench.violated(), violated);
+    }
+}
+
+#[test]
 fn a_channel_does_not_outgrow_its_cap_by_more_than_a_node() {
     let mut bench = bench();
     bench.plan.knobs.keep = 0;

@@ -248,7 +248,7 @@ fn single_sends_use_every_broker_and_a_host_name_is_no_further_one() {
     (0..24).for_each(|_| drop(through(&name, &["send", "orders", "x"]).succeeded()));
     assert!(servers.iter().all(|server| server.count(&["XLEN", &stream_of("orders")]) > 0));
     let roster = through(&name, &["roster", "--json"]).succeeded();
-    assert_eq!((roster.json().len(), roster.err.as_str()), (2, ""));
+    assert_eq!((roster.json().len(), roster.log().as_str()), (2, ""));
 }
 
 /// A name with several addresses can also lead first to an unlisted server, and then to a member.

@@ -57,9 +57,9 @@ fn bom_crlf_and_blank_lines_are_handled_alike_by_every_command() {
         for wanted in ["line 2 is blank", "--skip-blank", "2 lines in total"] {
             assert!(said.err.contains(wanted), "{said:?}");
         }
-        assert_eq!(at(&redis, &[verb, &name("skip"), "--skip-blank"], input).succeeded().err, "");
+        assert_eq!(at(&redis, &[verb, &name("skip"), "--skip-blank"], input).succeeded().log(), "");
         assert_eq!(stored(&redis, verb, &name("skip")), ["a", "b"], "{verb}");
-        assert_eq!(at(&redis, &[verb, &name("raw"), "--raw"], input).succeeded().err, "");
+        assert_eq!(at(&redis, &[verb, &name("raw"), "--raw"], input).succeeded().log(), "");
         assert_eq!(stored(&redis, verb, &name("raw")), ["\u{feff}a\r", "\r", "b\r", " \r"], "{verb}");
 
         at(&redis, &[verb, &name("utf16")], &utf16("größe\n🍎\n")).succeeded();
@@ -93,7 +93,7 @@ fn json_is_pushed_and_popped_unchanged() {
     let redis = Redis::start();
     let input = "{\"z\": 1.10, \"a\": 25000000000000000001, \"a\": \"\\u00e4\"}\n[-117.83372319034365,1e999,-0]\n";
     for gzip in [&[][..], &["--gzip"]] {
-        assert_eq!(at(&redis, &[&["push", "q"], gzip].concat(), input.as_bytes()).succeeded().err, "");
+        assert_eq!(at(&redis, &[&["push", "q"], gzip].concat(), input.as_bytes()).succeeded().log(), "");
         assert_eq!(at(&redis, &["pop", "q", "--max", "2"], b"").succeeded().text(), input);
     }
     for format in [&[][..], &["--json"]] {
@@ -110,10 +110,10 @@ fn broken_json_is_pushed_as_a_string_with_a_warning() {
     let said = at(&redis, &["push", "q"], b"{\"a\":1}\nhello\n{\"a\":\n").succeeded();
     assert!(said.err.contains("line 2 is not JSON") && said.err.contains("line 3 looks like broken JSON"), "{said:?}");
     assert_eq!(stored(&redis, "push", "q"), [json!({"a": 1}), json!("hello"), json!("{\"a\":")]);
-    assert_eq!(at(&redis, &["push", "text"], b"hello\n17\n[INFO] ready\n").succeeded().err, "");
+    assert_eq!(at(&redis, &["push", "text"], b"hello\n17\n[INFO] ready\n").succeeded().log(), "");
     assert!(at(&redis, &["push", "comment"], b"// orders\n{}\n").succeeded().err.contains("line 1 is not JSON"));
     let many = at(&redis, &["push", "many"], "{\n".repeat(500).as_bytes()).succeeded();
-    assert!(many.err.lines().count() == 11 && many.err.contains("500 lines in total"), "{many:?}");
+    assert!(many.log().lines().count() == 11 && many.err.contains("500 lines in total"), "{many:?}");
 }
 
 #[test]

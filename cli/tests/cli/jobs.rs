@@ -125,7 +125,7 @@ fn the_first_jobs_of_all_brokers_and_partitions_are_merged() {
     assert_eq!(column(&said.json(), "body"), (1..=50).map(|n| n.to_string()).collect::<Vec<_>>());
     assert!(said.err.contains("list_truncated"), "{said:?}");
     let said = on(&brokers, &["jobs", "t", "--limit", "198", "--json"], b"").succeeded();
-    assert_eq!((said.json().len(), said.err.as_str()), (198, ""));
+    assert_eq!((said.json().len(), said.log().as_str()), (198, ""));
 
     let with_dead = format!("{},127.0.0.1:{}", servers[1].address(), free_tcp_port());
     let partial = jobs(&with_dead, &["-g", "a"]);

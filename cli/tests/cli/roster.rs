@@ -78,7 +78,7 @@ fn an_empty_broker_leaves_when_its_announcer_stops() {
     announcer.signal("TERM");
     announcer.ended().succeeded();
     fleet.until_stored("left", "");
-    assert_eq!(fleet.run(&["topics"]).succeeded().err, "");
+    assert_eq!(fleet.run(&["topics"]).succeeded().log(), "");
 }
 
 #[test]

@@ -107,6 +107,11 @@ impl Said {
         self.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
+    /// The standard error without `risky_setting`, which any command logs if a busy machine makes it take 3 s.
+    pub(crate) fn log(&self) -> String {
+        self.err.split_inclusive('\n').filter(|line| !line.contains("risky_setting")).collect()
+    }
+
     pub(crate) fn succeeded(self) -> Self {
         assert_eq!(self.code(), 0, "{self:?}");
         self

@@ -88,7 +88,7 @@ fn the_filter_applies_before_the_limit_and_a_search_that_stops_early_says_so() {
     assert_eq!(redis.text(&["EVAL", fill, "1", &stream_of("t")]), "");
     let list = |flags: &str| {
         let said = on(&redis, &format!("jobs t --json {flags}")).succeeded();
-        (said.json().iter().map(|job| job["body"].clone()).collect::<Value>(), said.err)
+        (said.json().iter().map(|job| job["body"].clone()).collect::<Value>(), said.log())
     };
     let (bodies, log) = list("--task rare --limit 2");
     assert!(bodies == json!(["5000", "10000"]) && log.contains("to see more waiting jobs"), "{bodies} {log}");

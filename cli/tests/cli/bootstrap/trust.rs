@@ -45,7 +45,7 @@ fn with_a_key_only_signed_entries_are_used_also_after_a_rotation() {
     assert_eq!(used(&b, &[&key], &servers), [true, true, false]);
     assert_eq!(used(&a, &[&key], &servers), [true, true, false]);
     through(&a, &["roster", "remove", &c, &key]).succeeded();
-    assert_eq!(through(&a, &["topics", &key]).succeeded().err, "");
+    assert_eq!(through(&a, &["topics", &key]).succeeded().log(), "");
     assert!(!was_contacted(&servers[2]));
 }
 

@@ -63,18 +63,14 @@ impl Backlog {
         }
     }
 
-    /// The least deliveries per second that `healthy` brokers give alone. Each has one read outstanding, so the credit that
-    /// a verdict frees waits for the next reply: on average one round trip, divided by the number of brokers.
+    /// The deliveries per second that `healthy` brokers give alone. Each has one read outstanding, so the credit that a
+    /// verdict frees waits for the next reply: one round trip, divided by the number of brokers.
     fn rate_alone(&self, healthy: u64, plan: &Plan) -> u64 {
         let topics = plan.services.iter().flat_map(|service| &service.consumes).map(|consume| consume.handler_us);
         let lists = plan.services.iter().flat_map(|service| &service.takes).map(|takes| takes.handler_us);
         let round_trip_us = 2 * (plan.network.latency_us + plan.network.jitter_us);
-        let handler_us = topics.chain(lists).max().unwrap_or(0);
-        let rate = |cycle_us: u64| self.limit * 1_000_000 / cycle_us.max(1);
-        let percent = if healthy == 1 { KEPT_PERCENT } else { ALONE_PERCENT };
-        let usual = rate(round_trip_us + handler_us + round_trip_us / healthy) * percent / 100;
-        // For seconds on end, both replies of two brokers can precede the verdicts. Their credit then misses a round trip.
-        if healthy == 2 && handler_us > 0 { usual.min(rate(2 * round_trip_us)) } else { usual }
+        let cycle_us = round_trip_us + topics.chain(lists).max().unwrap_or(0) + round_trip_us / healthy;
+        self.limit * 1_000_000 / cycle_us.max(1)
     }
 
     /// Accounts for the time since the last observation, in which `delivered` messages were delivered.
@@ -131,7 +127,8 @@ impl Oracle for Backlog {
     fn end(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         let (Some(before), Some(during)) = (self.before.per_second(), self.during.per_second()) else { return };
         let healthy = self.brokers.len().saturating_sub(self.slow.len()).max(1) as u64;
-        let kept = (before * KEPT_PERCENT / 100).min(self.rate_alone(healthy, scene.plan));
+        let alone = self.rate_alone(healthy, scene.plan) * if healthy == 1 { KEPT_PERCENT } else { ALONE_PERCENT };
+        let kept = (before * KEPT_PERCENT).min(alone) / 100;
         let least = kept * self.limit.saturating_sub(self.slow.len() as u64) / self.limit;
         if during >= least {
             return verdict.mark("a backlog was consumed beside a slow broker");

@@ -16,7 +16,10 @@ use crate::router::{MANY, run_length};
 /// The credit with which a read in a large fleet is as long as a producer's run.
 const DEFAULT_CREDIT: u32 = 256;
 /// A broker is slow if other brokers deliver this many times the remaining credit during one of its reads.
-const SLOW_TURNOVER: u32 = 4;
+///
+/// Credit that a handler frees waits for the next reply, so one use can take two round trips. A broker with six times
+/// the round trip of the others may therefore see no more than three.
+const SLOW_TURNOVER: u32 = 3;
 /// A slow broker keeps an equal share of the credit divided by this number, so that its backlog still drains.
 const SLOW_PART: u32 = 4;
 

@@ -39,9 +39,9 @@ fn a_slow_broker_keeps_a_small_share() {
 }
 
 #[test]
-fn a_broker_is_slow_once_the_others_have_used_their_credit_four_times() {
-    let four_times = 4 * (TOTAL - 32);
-    assert_eq!([four_times - 1, four_times].map(|others| next_size(4, 32, 32, others)), [32, 16]);
+fn a_broker_is_slow_once_the_others_have_used_their_credit_three_times() {
+    let three_times = 3 * (TOTAL - 16);
+    assert_eq!([three_times - 1, three_times].map(|others| next_size(4, 16, 16, others)), [32, 16]);
 }
 
 #[test]

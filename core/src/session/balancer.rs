@@ -121,10 +121,19 @@ impl Balancer {
         let any_usable = !available.iter().all(|broker| avoid(*broker));
         let usable = |broker| !(any_usable && avoid(broker));
         let current = self.current.filter(|(at, broker)| available.get(*at) == Some(broker) && usable(*broker));
+        // Making up turns can take long. With the limit of its start, one broker could take most of the sender's window
+        // while the others fall idle.
+        if self.since_limit >= available.len() && current.is_some_and(|(_, broker)| self.is_owed_turns(broker)) {
+            self.update_limit(available, usable, cx);
+        }
         Some(match current {
             Some((_, broker)) if self.continues_turn(broker, self.run(available), cx) => broker,
             _ => self.next_turn(available, usable, cx),
         })
+    }
+
+    fn is_owed_turns(&self, broker: BrokerId) -> bool {
+        self.brokers.get(broker).is_some_and(|member| member.owed > 0)
     }
 
     /// The length of a run. Once the load is enough for a short run on every broker, longer runs would save little.
@@ -156,9 +165,7 @@ impl Balancer {
             // A round of runs is long. With the limit of its start, several slow brokers could take a run each while the
             // fast ones fall idle.
             if self.next == 0 || (available.len() >= MANY && self.since_limit >= available.len()) {
-                let limit = self.current_limit(available, &usable, cx.now.mono);
-                self.since_limit = 0;
-                self.limit = limit.filter(|_| !cx.mutant(Mutant::LoadIgnored));
+                self.update_limit(available, &usable, cx);
             }
             let (at, broker) = (self.next, available[self.next]);
             self.next += 1;
@@ -192,8 +199,13 @@ impl Balancer {
         }
     }
 
-    /// Computes [`limit`](Self::limit). Doing so once per round, or after as many messages as there are brokers, keeps
+    /// Recomputes [`limit`](Self::limit). Doing so once per round, or after as many messages as there are brokers, keeps
     /// the cost per message constant.
+    fn update_limit(&mut self, available: &[BrokerId], usable: impl Fn(BrokerId) -> bool, cx: &Cx<'_>) {
+        self.limit = self.current_limit(available, usable, cx.now.mono).filter(|_| !cx.mutant(Mutant::LoadIgnored));
+        self.since_limit = 0;
+    }
+
     fn current_limit(&self, available: &[BrokerId], usable: impl Fn(BrokerId) -> bool, now: Mono) -> Option<u32> {
         let (mut least, mut total, mut count) = (u32::MAX, 0_u32, 0);
         for broker in available.iter().filter(|broker| usable(**broker)) {

@@ -196,6 +196,20 @@ fn saturated_brokers_get_shares_by_capacity() {
 }
 
 #[test]
+fn making_up_turns_leaves_no_saturated_broker_idle() {
+    for (brokers, tasks, delay) in [(3, 192, 300), (4, 256, 300), (4, 256, 700), (5, 160, 500), (5, 320, 500)] {
+        for choice in 0..3_u32.pow(brokers) {
+            let services: Vec<u64> = (0..brokers).map(|at| 500 << (choice / 3_u32.pow(at) % 3)).collect();
+            let mut fleet = Fleet::with_delays(&alloc::vec![delay; services.len()]);
+            fleet.brokers.iter_mut().zip(&services).for_each(|(broker, service)| broker.service = *service);
+            let capacity: u64 = services.iter().map(|service| SECOND / service).sum();
+            let stored = fleet.closed_loop(tasks, SECOND).iter().sum::<u64>() - tasks as u64;
+            assert!(stored * 100 >= capacity * 95, "{stored} of {capacity} with {services:?} and {tasks} tasks");
+        }
+    }
+}
+
+#[test]
 fn one_run_per_broker_saturates_a_large_unequal_fleet() {
     for fast in 1..10 {
         let mut fleet = Fleet::with_delays(&[700; 10]);

@@ -5,7 +5,7 @@
 //! - It has clearly more unconfirmed messages than the least loaded broker. When the fleet is saturated, this makes the
 //!   shares proportional to the brokers' capacities.
 //! - A confirmation is [late](super::latency). This reacts to a frozen broker long before its connection times out.
-//! - It is slow. It then gets only probes, until one is confirmed in time.
+//! - It is slow, or it stays late without a queue. It then gets only probes, until one is confirmed in time.
 //!
 //! In the first two cases the broker makes up the lost turns later, so short pauses do not change the shares.
 //!
@@ -194,6 +194,7 @@ impl Balancer {
             }
             health @ (Health::Slow | Health::ProbeDue) => {
                 member.owed = 0;
+                member.load.on_rested();
                 health == Health::ProbeDue && !cx.mutant(Mutant::SlowNeverProbed)
             }
         }
@@ -266,7 +267,7 @@ impl Balancer {
     pub(crate) fn on_failed(&mut self, broker: BrokerId, count: u32) {
         self.unconfirmed = self.unconfirmed.saturating_sub(count as usize);
         if let Some(member) = self.brokers.get_mut(broker) {
-            member.load.remove(count);
+            member.load.on_failed(count);
         }
     }
 

@@ -74,7 +74,12 @@ impl Latency {
             self.late_since = sent;
         }
         self.late_replies = self.late_replies.saturating_add(1);
-        self.slow = self.late_replies >= LATE_REPLIES && now.since(self.late_since) >= SLOW_AFTER;
+        self.slow = self.late_replies >= LATE_REPLIES && self.stays_late(now);
+    }
+
+    /// Whether the latest reply, received at `now`, was one of several late ones that a short pause does not explain.
+    pub(crate) fn stays_late(&self, now: Mono) -> bool {
+        self.late_replies > 1 && now.since(self.late_since) >= SLOW_AFTER
     }
 
     /// The average reply time in microseconds, or `None` before the first reply.

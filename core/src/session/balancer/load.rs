@@ -6,8 +6,11 @@ use crate::session::latency::{Latency, Threshold};
 use crate::time::Mono;
 
 /// A slow broker gets a probe after this many times its latency, so that a sender that awaits each message spends at
-/// most 5% of its time on probes.
+/// most 5% of its time on the probes of one broker.
 const PROBE_FACTOR: u32 = 20;
+/// A broker that stays late without a queue loses this many turns, so that probes are about 3% of the messages. Time
+/// alone would not limit them for a rare sender, or for one that awaits the probes of several brokers in a row.
+const REST_TURNS: u32 = 32;
 /// The bounds of the time between probes.
 const PROBE_MIN: Duration = Duration::from_secs(1);
 const PROBE_MAX: Duration = Duration::from_secs(10);
@@ -27,6 +30,9 @@ pub(super) struct Load {
     latency: Latency,
     /// When a slow broker may get its next probe.
     probe_at: Mono,
+    /// The broker gets no message for this many more turns, but only until `rest_ends_at`.
+    rest_turns: u32,
+    rest_ends_at: Mono,
     /// The broker was reported as slow, and its recovery was not.
     reported: bool,
 }
@@ -46,7 +52,7 @@ pub(super) enum Health {
     Responsive,
     /// A confirmation is late.
     Overdue,
-    /// The broker is slow, and no probe is due.
+    /// The broker is slow or stays late, and no probe is due.
     Slow,
     /// The broker is slow, and the next message is its probe.
     ProbeDue,
@@ -69,13 +75,20 @@ impl Load {
     }
 
     pub(super) fn health(&self, threshold: Threshold, now: Mono) -> Health {
-        if self.latency.is_slow(threshold) {
+        if self.rest_turns > 0 && now < self.rest_ends_at && self.latency.is_late(threshold) {
+            Health::Slow
+        } else if self.latency.is_slow(threshold) {
             if self.unconfirmed == 0 && now >= self.probe_at { Health::ProbeDue } else { Health::Slow }
         } else if self.timed.is_some_and(|timed| threshold.is_late(timed.sent, now)) {
             Health::Overdue
         } else {
             Health::Responsive
         }
+    }
+
+    /// Counts a turn that the broker lost because it is [slow](Health::Slow).
+    pub(super) fn on_rested(&mut self) {
+        self.rest_turns = self.rest_turns.saturating_sub(1);
     }
 
     pub(super) fn on_assigned(&mut self, now: Mono) {
@@ -89,9 +102,18 @@ impl Load {
     pub(super) fn on_sample(&mut self, timed: Timed, threshold: Threshold, now: Mono) {
         self.latency.record(timed.sent, now, threshold);
         // A broker that was only busy is probed as soon as its queue is empty, so that its capacity stays in use.
+        self.rest_turns = if timed.alone && self.latency.stays_late(now) { REST_TURNS } else { 0 };
+        self.rest_ends_at = now + PROBE_MAX;
         if timed.alone && self.latency.is_slow(threshold) {
             self.probe_at = now + self.latency.latest().saturating_mul(PROBE_FACTOR).clamp(PROBE_MIN, PROBE_MAX);
         }
+    }
+
+    /// Removes messages that have ended without a latency sample. The broker may have answered them in time, so it
+    /// loses no further turn before its next probe.
+    pub(super) fn on_failed(&mut self, count: u32) {
+        self.remove(count);
+        self.rest_turns = 0;
     }
 
     /// Returns what has changed since the last report.

@@ -177,6 +177,37 @@ fn a_slow_broker_costs_little_throughput() {
 }
 
 #[test]
+fn several_slow_brokers_delay_few_messages_of_a_sequential_sender() {
+    let mut fleet = Fleet::with_delays(&[5_000; 10]);
+    fleet.closed_loop(1, SECOND);
+    fleet.brokers[..5].iter_mut().for_each(|broker| broker.delay = 200_000);
+    fleet.closed_loop(1, 2 * SECOND);
+    let counts = fleet.closed_loop(1, 3 * SECOND);
+    let (slow, fast) = counts.split_at(5);
+    assert!(slow.iter().all(|count| (1..=2).contains(count)) && fast.iter().all(|count| *count >= 40), "{counts:?}");
+}
+
+#[test]
+fn a_rare_sender_probes_a_slow_broker_every_ten_seconds() {
+    let mut fleet = Fleet::with_delays(&[FAST, LATE]);
+    let send_for = |fleet: &mut Fleet, seconds| {
+        for _ in 0..seconds {
+            fleet.send();
+            fleet.confirm_next(u64::MAX);
+            fleet.now += SECOND;
+        }
+        fleet.take_counts()
+    };
+    send_for(&mut fleet, 10);
+    let counts = send_for(&mut fleet, 110);
+    assert!((10..=11).contains(&counts[1]), "{counts:?}");
+    fleet.brokers[1].delay = FAST;
+    send_for(&mut fleet, 12);
+    assert_eq!(send_for(&mut fleet, 10), [5, 5]);
+    assert_eq!(fleet.reports, [(1, "broker_slow"), (1, "broker_fast_again")]);
+}
+
+#[test]
 fn saturated_brokers_get_shares_by_capacity() {
     // Microseconds per message. The second and third fleet have queues far above the threshold for late replies.
     let fleets: [&[u64]; 4] = [

@@ -37,11 +37,6 @@ impl Redis {
         Self::spawn(default_program().as_ref(), port, options).ready()
     }
 
-    /// Starts a server on a well-known port, unless that port is in use.
-    pub fn at(port: u16) -> Option<Self> {
-        is_free_tcp(port).then(|| Self::on_port(port, &[]))
-    }
-
     /// Like [`with`](Self::with), with this executable instead of the default server.
     pub fn of(program: &Path, options: &[&str]) -> Self {
         Self::spawn(program, free_tcp_port(), options).ready()

@@ -89,6 +89,8 @@ print_log() {
 
 finish() {
   local status=$? name owner began table=()
+  # A lane that is stopped as it starts still has this trap, and would delete the log of the step that failed.
+  [[ $BASHPID -eq $$ ]] || exit "$status"
   trap '' INT TERM HUP
   set +e
   stop_lanes

@@ -166,16 +166,10 @@ fn block_on(builder: &mut Builder, command: impl Future<Output = Outcome>) -> Ou
 }
 
 fn start_runtime(builder: &mut Builder) -> Result<Runtime, Failure> {
-    // tokio panics if it cannot start a thread, and unwinding would wait forever for those that it has started.
-    let hook = std::panic::take_hook();
-    std::panic::set_hook(Box::new(|_| {
-        Failure::no_thread("cannot start the runtime").report(std::env::args_os().any(|arg| arg == "--json"));
-        sink::STDERR.flush(LOG_FLUSH);
-        std::process::exit(1);
-    }));
-    let built = builder.enable_all().build();
-    std::panic::set_hook(hook);
-    built.map_err(|error| Failure::io("cannot start the runtime", &error))
+    builder.enable_all().build().map_err(|error| match error.kind() {
+        std::io::ErrorKind::WouldBlock => Failure::no_thread("cannot start the runtime"),
+        _ => Failure::io("cannot start the runtime", &error),
+    })
 }
 
 /// Fails if the six descriptors of a runtime are not free. tokio would panic if it could not create its signal pipe.

@@ -6,7 +6,7 @@
 use core::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng as _, SeedableRng};
 
 /// The source of all randomness in an engine. In production, take the 32 bytes from the operating system. In tests, use
 /// a fixed value to make runs repeatable.

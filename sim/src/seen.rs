@@ -536,14 +536,12 @@ impl TraceHash {
     /// Adds a byte string and its length to the hash.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.word(bytes.len() as u64);
-        let mut chunks = bytes.chunks_exact(8);
-        for chunk in &mut chunks {
-            let mut word = [0; 8];
-            word.copy_from_slice(chunk);
-            self.word(u64::from_le_bytes(word));
+        let (words, remainder) = bytes.as_chunks();
+        for word in words {
+            self.word(u64::from_le_bytes(*word));
         }
         let mut rest = [0; 8];
-        for (to, from) in rest.iter_mut().zip(chunks.remainder()) {
+        for (to, from) in rest.iter_mut().zip(remainder) {
             *to = *from;
         }
         self.word(u64::from_le_bytes(rest));

@@ -62,7 +62,7 @@ async fn send(count: u64, size: usize, senders: u64, topic: Topic) -> Outcome<()
     let sender = |_| {
         let (topic, body, left) = (topic.clone(), body.clone(), left.clone());
         tokio::spawn(async move {
-            while left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1)).is_ok() {
+            while left.try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1)).is_ok() {
                 topic.send(Message::new(body.clone())).await?;
             }
             Outcome::Ok(())

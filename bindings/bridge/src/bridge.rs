@@ -221,6 +221,7 @@ impl Drop for Bridge {
 }
 
 impl Outbox {
+    #[expect(clippy::drain_collect, reason = "the buffer keeps its capacity, so a burst allocates once")]
     fn flush(&mut self) {
         if !self.staged.is_empty() {
             // The receiver lives as long as this sender.

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use super::signature::{self, Signature};
@@ -85,7 +85,8 @@ impl Keys {
     /// The MAC of a roster listing by each key, in hexadecimal and separated by commas.
     pub(crate) fn sign_listing(&self, text: &str) -> String {
         let mac = |key: &Hmac<Sha256>| key.clone().chain_update(LISTING).chain_update(text).finalize().into_bytes();
-        self.0.iter().map(|key| format!("{:x}", mac(key))).collect::<Vec<_>>().join(",")
+        let hex = |key| mac(key).iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        self.0.iter().map(hex).collect::<Vec<_>>().join(",")
     }
 
     /// How many keys have made one of `macs`, which are as from [`sign_listing`](Self::sign_listing).
@@ -165,7 +166,7 @@ fn from_hex(digits: &[u8]) -> Result<Vec<u8>, &'static str> {
     if !digits.len().is_multiple_of(2) {
         return Err("the key has an odd number of hexadecimal digits; check that it was copied completely");
     }
-    Ok(digits.chunks_exact(2).map(signature::hex_byte).collect())
+    Ok(digits.as_chunks().0.iter().map(signature::hex_byte).collect())
 }
 
 #[cfg(test)]

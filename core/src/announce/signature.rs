@@ -35,7 +35,7 @@ impl<'a> Signature<'a> {
             return None;
         }
         let mut mac = [0; MAC_BYTES];
-        mac.iter_mut().zip(digits.chunks_exact(2)).for_each(|(byte, pair)| *byte = hex_byte(pair));
+        mac.iter_mut().zip(digits.as_chunks().0).for_each(|(byte, pair)| *byte = hex_byte(pair));
         Some(Self { signed, time_us: str::from_utf8(time).ok()?.parse().ok()?, mac })
     }
 
@@ -72,7 +72,7 @@ pub(super) fn append(datagram: &mut Vec<u8>, time_us: u64, mac: impl FnOnce(&[u8
 }
 
 /// Converts two hexadecimal digits.
-pub(super) fn hex_byte(pair: &[u8]) -> u8 {
+pub(super) fn hex_byte(pair: &[u8; 2]) -> u8 {
     let value = |digit: u8| if digit.is_ascii_digit() { digit - b'0' } else { (digit & 0x0f) + 9 };
     pair.iter().fold(0, |byte, digit| (byte << 4) | value(*digit))
 }

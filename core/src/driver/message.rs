@@ -172,7 +172,7 @@ pub(crate) enum Note {
 }
 
 /// The record brokers of a name, usually two, first choice first.
-pub(crate) type Pair = SmallVec<[BrokerId; 2]>;
+pub(crate) type Pair = SmallVec<BrokerId, 2>;
 
 /// Why a script has no reply.
 #[derive(Debug)]

@@ -245,7 +245,7 @@ impl Entries {
         let texts = &self.texts[self.entries[entry].texts()];
         // Most names differ in length, which needs no bounds check.
         let is_name = |at: Range| at.start as usize + name.len() == at.end as usize && self.text(at) == name;
-        texts.chunks_exact(2).find(|pair| is_name(pair[0])).map(|pair| pair[1])
+        texts.as_chunks::<2>().0.iter().find(|pair| is_name(pair[0])).map(|pair| pair[1])
     }
 
     fn text(&self, at: Range) -> &[u8] {

@@ -67,7 +67,7 @@ impl Sent {
     }
 
     fn field(&self, name: &str) -> Option<&[u8]> {
-        self.fields.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| &*pair[1])
+        self.fields.as_chunks::<2>().0.iter().find(|pair| pair[0] == name).map(|pair| &*pair[1])
     }
 
     pub(super) fn field_str(&self, name: &str) -> Option<&str> {
@@ -86,6 +86,6 @@ impl Sent {
 
 impl fmt::Debug for Sent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_map().entries(self.fields.chunks_exact(2).map(|pair| (&pair[0], &pair[1]))).finish()
+        f.debug_map().entries(self.fields.as_chunks::<2>().0.iter().map(|pair| (&pair[0], &pair[1]))).finish()
     }
 }

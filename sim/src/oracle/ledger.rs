@@ -534,7 +534,7 @@ impl Ledger {
 
 /// The value of a field of an entry.
 pub(super) fn field<'a>(fields: &'a [Bytes], name: &[u8]) -> Option<&'a Bytes> {
-    fields.chunks_exact(2).find(|pair| pair.first().is_some_and(|key| key.as_ref() == name))?.get(1)
+    fields.as_chunks::<2>().0.iter().find(|pair| pair.first().is_some_and(|key| key.as_ref() == name))?.get(1)
 }
 
 /// Like [`field`], but parses the value as a number.

@@ -43,7 +43,7 @@ impl Budget {
 impl Share {
     pub(super) fn grow(&self, bytes: usize) -> Result<(), Full> {
         let add = |used: usize| Some(used + bytes).filter(|total| *total <= BUDGET_BYTES);
-        if self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
+        if self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
             return Err(if add(self.bytes.load(Ordering::Relaxed)).is_some() { Full::Now } else { Full::Always });
         }
         self.bytes.fetch_add(bytes, Ordering::Relaxed);

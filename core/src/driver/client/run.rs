@@ -202,7 +202,7 @@ impl<H: FnMut(Job) -> F, F> Dispatch<F> for Each<H> {
 
     fn take(&mut self, waiting: &mut VecDeque<Delivery>) -> Option<(Ids, Delivery)> {
         let delivery = waiting.pop_front()?;
-        Some((Ids::from_buf([delivery.delivery]), delivery))
+        Some((Ids::from([delivery.delivery]), delivery))
     }
 
     fn deliveries(delivery: &Delivery) -> &[Delivery] {

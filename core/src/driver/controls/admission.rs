@@ -43,7 +43,7 @@ pub(super) struct Admission {
 /// One subscription.
 struct Member {
     /// In the order in which a message needs their grants.
-    bounds: SmallVec<[BoundId; 4]>,
+    bounds: SmallVec<BoundId, 4>,
     /// How many messages to fetch beyond the running ones. It grows with each start, and halves with each refusal.
     ahead: usize,
     most_ahead: usize,
@@ -159,8 +159,8 @@ impl Admission {
         &mut self,
         offers: &mut [Offer<impl Iterator<Item = &'a Needs>>],
         cx: &mut Context<'_>,
-    ) -> SmallVec<[Plan; 2]> {
-        let mut plans: SmallVec<[Plan; 2]> = offers.iter().map(|_| Plan::default()).collect();
+    ) -> SmallVec<Plan, 2> {
+        let mut plans: SmallVec<Plan, 2> = offers.iter().map(|_| Plan::default()).collect();
         let index = |offers: &[Offer<_>], sub| offers.partition_point(|offer| offer.sub < sub);
         offers.iter_mut().for_each(|offer| offer.free_handlers = offer.free_handlers.min(BATCH));
         let by_weight = cx.mutant != Some(Mutant::PriorityIgnored);

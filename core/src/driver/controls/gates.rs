@@ -303,7 +303,7 @@ impl Gates {
             let brokers = io.brokers;
             gate.prepare(|| self.admission.is_open(*sub, brokers, now.mono), &mut self.records, io);
         }
-        let mut offers: SmallVec<[_; 2]> = self.gates.values().map(|gate| gate.offer(now.mono)).collect();
+        let mut offers: SmallVec<_, 2> = self.gates.values().map(|gate| gate.offer(now.mono)).collect();
         let mut plans = self.admission.decide(&mut offers, &mut self.shared.context(now.mono));
         drop(offers);
         self.carry_out(engine, now);

@@ -139,7 +139,7 @@ impl RecordBrokers {
     /// The pair, and the further brokers that `is_wanted` selects by their rank. All views ask in the same order.
     fn select(&self, name: &str, is_wanted: impl Fn(&[(u64, BrokerId)], usize) -> bool) -> Pair {
         let (name, least) = (fnv1a(name.as_bytes()), if self.omits_second { 1 } else { 2 });
-        let mut ranked: SmallVec<[_; 8]> = SmallVec::from_slice(&self.stores);
+        let mut ranked: SmallVec<_, 8> = SmallVec::from(&self.stores[..]);
         ranked.sort_unstable_by_key(|(store, _)| Reverse(weigh(*store, name)));
         let ranks = (0..ranked.len()).filter(|at| *at < least || (!self.ignores_views && is_wanted(&ranked, *at)));
         ranks.map(|rank| ranked[rank].1).collect()

@@ -477,6 +477,7 @@ impl Drop for Settles {
     }
 }
 
+#[expect(clippy::manual_noop_waker, reason = "the test needs the destructor of this waker")]
 impl Wake for Settles {
     fn wake(self: Arc<Self>) {}
 }

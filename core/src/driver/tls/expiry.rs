@@ -27,7 +27,8 @@ impl Recorder {
 
 pub(super) fn read(certificate: &CertificateDer<'_>) -> Certificate {
     let ms = |time: Time| time.to_unix_duration().as_secs().saturating_mul(1_000);
-    let validity = x509_cert::Certificate::from_der(certificate).ok().map(|parsed| parsed.tbs_certificate.validity);
+    let validity =
+        x509_cert::Certificate::from_der(certificate).ok().map(|parsed| *parsed.tbs_certificate().validity());
     let validity_ms = validity.map(|validity| (ms(validity.not_before), ms(validity.not_after)));
     Certificate { validity_ms, seen_ms: UnixTime::now().as_secs().saturating_mul(1_000) }
 }

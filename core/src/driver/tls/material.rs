@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use pkcs8::{EncryptedPrivateKeyInfo, SecretDocument};
+use pkcs8::{EncryptedPrivateKeyInfoRef, SecretDocument};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -138,7 +138,7 @@ fn private_key(file: &SecretFile, passphrase: Option<&str>) -> Result<PrivateKey
     let unsupported =
         || file.error("the key's encryption is not supported; use `openssl pkcs8 -topk8 -v2 aes-256-cbc`");
     let (_, document) = SecretDocument::from_pem(section).map_err(|_| unsupported())?;
-    let encrypted = EncryptedPrivateKeyInfo::try_from(document.as_bytes()).map_err(|_| unsupported())?;
+    let encrypted = EncryptedPrivateKeyInfoRef::try_from(document.as_bytes()).map_err(|_| unsupported())?;
     // The passphrase as given comes first, because quotes and spaces may belong to it.
     let key = encrypted.decrypt(passphrase).or_else(|_| encrypted.decrypt(unquoted(passphrase)));
     let key = key.map_err(|_| file.error("cannot decrypt the key: wrong passphrase"))?;

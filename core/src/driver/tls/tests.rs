@@ -179,8 +179,8 @@ fn unusable_files_are_named_with_the_reason() {
     let ca = Authority::new();
     let (client, other) = (ca.issue("client", &[]), ca.issue("other", &[]));
     let plain = PrivateKeyDer::from_pem_file(&client.key).unwrap();
-    let parameters = Parameters::pbkdf2_sha256_aes256cbc(10, &[1; 8], &[2; 16]).unwrap();
-    let key = pkcs8::PrivateKeyInfo::try_from(plain.secret_der()).unwrap().encrypt_with_params(parameters, "phrase");
+    let parameters = Parameters::generate_pbkdf2_sha256_aes256cbc(10, &[1; 8], [2; 16]).unwrap();
+    let key = pkcs8::PrivateKeyInfoRef::try_from(plain.secret_der()).unwrap().encrypt_with_params(parameters, "phrase");
     let encrypted = ca.path("encrypted.key");
     fs::write(&encrypted, key.unwrap().to_pem("ENCRYPTED PRIVATE KEY", pkcs8::LineEnding::CRLF).unwrap()).unwrap();
     let base = || Tls::new().ca_file(ca.ca());

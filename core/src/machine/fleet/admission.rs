@@ -104,7 +104,7 @@ impl Sources {
     /// Returns the source's bucket, or the bucket in its row to replace.
     fn bucket(&mut self, source: IpAddr, level: impl Fn(&Bucket) -> u64) -> Option<&mut Bucket> {
         let row = self.key.hash_ip(source) as usize % SOURCE_ROWS;
-        let row = self.buckets.chunks_exact_mut(SOURCES_PER_ROW).nth(row)?;
+        let row = self.buckets.as_chunks_mut::<SOURCES_PER_ROW>().0.get_mut(row)?;
         row.iter_mut().max_by_key(|bucket| (bucket.source == Some(source), bucket.source.is_none(), level(bucket)))
     }
 }

@@ -75,7 +75,7 @@ pub(super) enum State {
 pub(super) struct Location {
     pub(super) address: Endpoint,
     /// The GUIDs of its announcers, oldest first. There is nearly always just one.
-    pub(super) guids: SmallVec<[GuidRecord; 1]>,
+    pub(super) guids: SmallVec<GuidRecord, 1>,
     /// A configured address needs no announcements and ignores `down`: the configuration is trusted more than an
     /// unsigned datagram.
     pub(super) configured: bool,
@@ -320,6 +320,6 @@ impl Member {
 /// GUIDs and addresses that were removed from a member and must be removed from the index.
 #[derive(Default)]
 pub(super) struct Removed {
-    pub(super) guids: SmallVec<[Guid; 8]>,
-    pub(super) addresses: SmallVec<[Endpoint; 2]>,
+    pub(super) guids: SmallVec<Guid, 8>,
+    pub(super) addresses: SmallVec<Endpoint, 2>,
 }

@@ -33,7 +33,7 @@ pub(super) struct Lease {
 
 /// The keys that an in-flight message may have, oldest first. There are several after a renewal without a reply, and
 /// only the last has the intended deadline.
-pub(super) type Names = SmallVec<[Lease; 1]>;
+pub(super) type Names = SmallVec<Lease, 1>;
 
 /// Generates the lease keys of one subscription.
 #[derive(Debug)]

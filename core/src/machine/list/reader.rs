@@ -13,8 +13,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use smallvec::smallvec;
-
 use super::consumer::{Consumer, Held, Location, Task};
 use super::lease::Lease;
 use super::recovery::Recovery;
@@ -370,7 +368,7 @@ impl Consumer {
             let Some(reader) = self.readers.get_mut(at as usize) else { return };
             let Some(broker) = reader.broker else { return };
             let location = match read.leases.get(index) {
-                Some(lease) => Location::Leased(smallvec![*lease]),
+                Some(lease) => Location::Leased([*lease].into()),
                 None => Location::Local(batch.field_slice(index, b"").unwrap_or_default()),
             };
             if self.stop.is_some() || !fits {
@@ -438,7 +436,7 @@ impl Consumer {
                 reader.found |= read.kind != ReadKind::Waits;
                 // The read may have moved messages to these keys. They were never delivered, so release them.
                 let taken = read.leases.into_iter().filter(|_| sent);
-                let back = |lease| Settlement::new(Action::Release, Location::Leased(smallvec![lease]), None);
+                let back = |lease| Settlement::new(Action::Release, Location::Leased([lease].into()), None);
                 reader.settlements.extend(taken.map(back));
             }
             ListTag::Settle(number) => {

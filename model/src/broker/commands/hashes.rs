@@ -43,15 +43,11 @@ fn set_fields(call: &mut Call<'_>, name: &str) -> Result<i64, super::super::Stop
     }
     let hash = call.db.hash_or_new(key, call.at)?;
     let mut new = 0;
-    for pair in fields.chunks_exact(2) {
-        if let [field, value] = pair {
-            new += i64::from(hash.insert(field.clone(), value.clone()).is_none());
-        }
+    for [field, value] in fields.as_chunks().0 {
+        new += i64::from(hash.insert(field.clone(), value.clone()).is_none());
     }
-    for pair in fields.chunks_exact(2) {
-        if let [field, value] = pair {
-            set(call, key, field, value);
-        }
+    for [field, value] in fields.as_chunks().0 {
+        set(call, key, field, value);
     }
     call.db.changed(key);
     Ok(new)

@@ -46,10 +46,8 @@ fn add(call: &mut Call<'_>) -> Reaction {
     }
     check(rules, pairs.len() / 2)?;
     let mut scored = Vec::with_capacity(pairs.len() / 2);
-    for pair in pairs.chunks_exact(2) {
-        if let [score, member] = pair {
-            scored.push((parse_float(score).ok_or(NOT_FLOAT)?, member));
-        }
+    for [score, member] in pairs.as_chunks().0 {
+        scored.push((parse_float(score).ok_or(NOT_FLOAT)?, member));
     }
     if call.db.zset(key, call.at)?.is_none() && rules.only_present {
         return Ok(if rules.increment { Value::Nil } else { Value::Int(0) });

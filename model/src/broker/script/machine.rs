@@ -178,7 +178,7 @@ impl Machine {
             }
             text = rest;
         }
-        let chunk = self.lua.load(text).set_name("@user_script").set_mode(mlua::ChunkMode::Text);
+        let chunk = self.lua.load(text).set_name("@user_script").set_mode(mlua::chunk::ChunkMode::Text);
         let function = match chunk.into_function().and_then(|function| self.lua.create_registry_value(function)) {
             Ok(function) => Rc::new(function),
             Err(mlua::Error::SyntaxError { message, .. }) => return refuse(&one_line(&message)),

@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 /// The entries, sorted by key.
-pub(super) struct Few<K, V>(SmallVec<[(K, V); 1]>);
+pub(super) struct Few<K, V>(SmallVec<(K, V), 1>);
 
 impl<K, V> Default for Few<K, V> {
     fn default() -> Self {
@@ -43,7 +43,7 @@ impl<K: Ord + Copy, V: Default> Few<K, V> {
     }
 
     pub(super) fn retain(&mut self, mut keep: impl FnMut(K, &mut V) -> bool) {
-        self.0.retain(|(key, value)| keep(*key, value));
+        self.0.retain_mut(|(key, value)| keep(*key, value));
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (K, &V)> {
@@ -69,7 +69,7 @@ impl<K: Ord + Copy, V: Default> Few<K, V> {
 
 impl<K, V> IntoIterator for Few<K, V> {
     type Item = (K, V);
-    type IntoIter = smallvec::IntoIter<[(K, V); 1]>;
+    type IntoIter = smallvec::IntoIter<(K, V), 1>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_iter()

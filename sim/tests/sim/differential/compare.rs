@@ -498,6 +498,7 @@ mod tests {
 }
 
 #[test]
+#[expect(clippy::single_range_in_vec_init, reason = "the field is a list of ranges")]
 fn known_ids_pair_differently_only_where_a_script_hid_the_time() {
     let pairs_again = |uncertain_ms| {
         let mut known = Known { uncertain_ms, ..Known::default() };

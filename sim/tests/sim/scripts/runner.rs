@@ -174,7 +174,7 @@ fn sort_strings(reply: &mut Wire) {
 
 /// Cuts long output, and adds a digest, so that all of it is still compared.
 fn shorten(mut lines: Vec<String>) -> Vec<String> {
-    let digest = |text: &str| format!("{:.8x}", Sha1::digest(text));
+    let digest = |text: &str| Sha1::digest(text)[..4].iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     if lines.len() > 1 + CHANGES_MAX {
         let changes = lines.split_off(1);
         let removed = changes.iter().filter(|line| line.starts_with('-')).count();

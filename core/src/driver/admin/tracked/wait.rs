@@ -172,7 +172,7 @@ impl Wait {
         }
         self.status = latest.status;
         if !self.status.state.is_final() {
-            self.awaited = Some(latest.run).filter(|_| self.status.state != TrackedState::Unknown).or(self.awaited);
+            self.awaited = (self.status.state != TrackedState::Unknown).then_some(latest.run).or(self.awaited);
             return false;
         }
         if self.status.is_partial && self.awaited.is_none() && evidence.has_lost_broker() {

@@ -20,7 +20,7 @@ use crate::op::Verdict;
 use crate::sync::Arc;
 
 /// The deliveries that one handler settles.
-pub(in crate::driver) type Ids = SmallVec<[DeliveryId; 1]>;
+pub(in crate::driver) type Ids = SmallVec<DeliveryId, 1>;
 
 /// A set of handlers. A slot keeps its waker and allocation after its handler ends, so handlers that finish in their
 /// first poll reuse one slot and allocate nothing.

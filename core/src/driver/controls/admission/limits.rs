@@ -35,7 +35,7 @@ struct Used {
 /// The grants that a message needs.
 #[derive(Debug, Default)]
 pub(in crate::driver::controls) struct Needs {
-    allowances: SmallVec<[AllowanceId; 2]>,
+    allowances: SmallVec<AllowanceId, 2>,
     /// A hash of its tenant queue, which gets a place in line if the tenant is over a rate.
     queue: u64,
 }
@@ -43,7 +43,7 @@ pub(in crate::driver::controls) struct Needs {
 /// The grants of a message. Dropping them frees its permits.
 #[derive(Debug, Default)]
 pub(in crate::driver::controls) struct Grants {
-    permits: SmallVec<[Permit; 2]>,
+    permits: SmallVec<Permit, 2>,
     tokens_at: Option<Mono>,
 }
 

@@ -207,8 +207,7 @@ impl Consumer {
         self.readers.iter_mut().for_each(|reader| reader.gather_news(self.spec.order, cx.now.mono));
         let wants = |reader: &Reader| is_reading && reader.takes.is_wanted() && reader.could_take();
         let mut wanting: u32 = self.readers.iter().map(|reader| u32::from(wants(reader))).sum();
-        let mut by_turn: SmallVec<[_; 8]> =
-            self.readers.indexed().map(|(reader, at)| (reader.takes.turn, at)).collect();
+        let mut by_turn: SmallVec<_, 8> = self.readers.indexed().map(|(reader, at)| (reader.takes.turn, at)).collect();
         by_turn.sort_unstable();
         for (_, at) in by_turn {
             let free = self.free();

@@ -21,7 +21,7 @@ REMEDIES = {
     "cc": "install a C compiler",
     "maturin": PYTHON_TOOLS,
     "wheel": PYTHON_TOOLS,
-    "npm": "install Node 20 or later",
+    "npm": "install Node 26 or later",
     "helm": "install Helm 3 or later",
 }
 

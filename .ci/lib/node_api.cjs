@@ -17,7 +17,7 @@ process.exitCode = lost.length + required.length > 0 ? 1 : 0;
 
 function* packageFacts(folder) {
   const entry = (name) => `${folder}/src/${name}.ts`;
-  const options = { strict: true, target: ts.ScriptTarget.ES2023, lib: ['lib.es2023.d.ts'], module: ts.ModuleKind.Node16 };
+  const options = { strict: true, target: ts.ScriptTarget.ES2025, lib: ['lib.es2025.d.ts'], module: ts.ModuleKind.NodeNext };
   const modules = ['index', 'testing'];
   const program = ts.createProgram(modules.map(entry), { ...options, types: ['node'], typeRoots: [`${current}/node_modules/@types`] });
   const checker = program.getTypeChecker();

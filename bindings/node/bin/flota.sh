@@ -1,6 +1,5 @@
 #!/bin/sh
-# Runs the flota command. Unlike Node 20, a shell can replace itself with the command, which then has this process id and
-# receives its signals.
+# Runs the flota command. The shell replaces itself with the command, which then has this process id and receives its signals.
 set -euf
 
 # npx cannot pass on SIGKILL, and on Debian it passes SIGTERM only to a shell between itself and this script.

@@ -13,7 +13,7 @@ import { eventually, filesOf, freePort, node, PACKAGE, start } from './support.m
 
 // Jest 30 ignores the handle that napi can leave open, so the older version is the stricter test.
 const PACKAGES = [
-  '@nestjs/common@12.8.0', '@nestjs/core@12.8.0', '@nestjs/platform-express@12.8.0', 'reflect-metadata@0.2.2', 'rxjs@7.8.2',
+  '@nestjs/common@12.9.0', '@nestjs/core@12.9.0', '@nestjs/platform-express@12.9.0', 'reflect-metadata@0.2.2', 'rxjs@7.8.2',
   'next@16.5.3', 'react@19.3.1', 'react-dom@19.3.1', 'jest@29.7.0',
 ];
 const recipes = filesOf('../../docs/node-production.md');

@@ -199,7 +199,7 @@ test('a direct call runs the handler once, through JSON and without a broker', a
 });
 
 test('tsc infers the types of tasks, and refuses wrong calls', async (t) => {
-  const flags = '--strict --declaration --noEmit --skipLibCheck --module node16 --target es2022 --types node --rootDir test';
+  const flags = '--ignoreConfig --strict --declaration --noEmit --skipLibCheck --module node16 --target es2022 --types node --rootDir test';
   for (const more of [[], ['--exactOptionalPropertyTypes']]) {
     const child = node(t, ['node_modules/typescript/bin/tsc', ...flags.split(' '), ...more, 'test/task-types.mts']);
     assert.deepEqual([await child.ended(), child.output], [0, '']);

@@ -7,7 +7,7 @@
 //!
 //! The page is plain ES modules in `cli/assets/dash/`, with `JSDoc` types and no build step, and loads nothing from
 //! other hosts. `assets` lists the files to embed. The command below runs eslint, `tsc` and the browser tests in
-//! `cli/tests/browser/` against real servers. It needs Node 20, redis-server and Chromium.
+//! `cli/tests/browser/` against real servers. It needs Node 26, redis-server and Chromium.
 //!
 //! ```sh
 //! cargo build -p flota && FLOTA_BIN=target/debug/flota .ci/dash

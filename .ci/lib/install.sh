@@ -51,29 +51,37 @@ conda_programs() {
 }
 
 deploy_programs() {
+  python_linters
   conda_programs "${FLOTA_DEPLOY_TOOLS:-$CARGO_TARGET_DIR/deploy-tools}" \
-    "etcd kube-apiserver kube-controller-manager kubectl helm docker-compose ruff mypy" \
-    etcd kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 docker-compose ruff mypy
+    "etcd kube-apiserver kube-controller-manager kubectl helm docker-compose" \
+    etcd kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 docker-compose
 }
 
-# Usage: python_venv FOLDER-VERSION GROUP
-# Creates a virtual environment of that Python version, with a dependency group of the Python package. Without that Python and
-# without micromamba, it reports a skip and returns 1.
+# Debian's Node and Python are too old, so these scripts install neither.
+require_node() {
+  node --eval 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)' || { echo "install Node 26 or later" >&2; exit 1; }
+}
+
+require_python() {
+  python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' || { echo "install Python 3.15 or later as python3" >&2; exit 1; }
+}
+
+# Puts the pinned ruff and mypy first in PATH, without the Python of their environment.
+python_linters() {
+  local folder=$CARGO_TARGET_DIR/venv-lint
+  python_venv "$folder" lint
+  [[ -d $folder/linters ]] || { mkdir "$folder/linters" && ln -s "$folder"/bin/{ruff,mypy} "$folder/linters"; }
+  export PATH=$folder/linters:$PATH
+}
+
+# Usage: python_venv FOLDER GROUP
+# Creates a virtual environment with a dependency group of the Python package.
 python_venv() {
-  local version=${1##*-} project=bindings/python/pyproject.toml
-  local python=python$version base=$CARGO_TARGET_DIR/python-$version
+  local project=bindings/python/pyproject.toml
+  require_python
   # The copy of pyproject.toml is written last, so it marks a complete folder.
   if cmp --silent "$project" "$1/pyproject.toml"; then return 0; fi
-  if command -v micromamba >/dev/null; then
-    python=$base/bin/python
-    [[ -x $python ]] || micromamba create --quiet --yes --prefix "$base" --override-channels --channel conda-forge "python=$version" || exit 1
-  elif ! "$python" --version; then
-    skip "$python: it is missing, and so is micromamba, which would install it"
-    return 1
-  fi
-  "$python" -m venv --clear "$1" || exit 1
-  # Older versions of pip lack --group.
-  "$1/bin/pip" install --quiet --disable-pip-version-check 'pip>=25.1' || exit 1
+  python3 -m venv --clear "$1" || exit 1
   "$1/bin/pip" install --quiet --disable-pip-version-check --group "$project:$2" || exit 1
   cp "$project" "$1"
 }
@@ -109,7 +117,7 @@ maven_jars() {
   # The copy of POM is written last, so it marks a complete folder.
   if cmp --silent "$1" "$2/pom.xml"; then return 0; fi
   rm -f "$2"/*.jar "$2/pom.xml"
-  mvn --batch-mode --quiet --file "$1" org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
+  mvn --batch-mode --quiet --file "$1" org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies \
     -DincludeScope=runtime -Dmdep.prependGroupId -DoutputDirectory="$(realpath -m "$2")" || exit 1
   cp "$1" "$2/pom.xml"
 }

@@ -58,5 +58,9 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      # The builds of actions/setup-python need a newer C library than Debian 12 has.
+      - run: |
+          micromamba create --yes --prefix /opt/python --override-channels --channel conda-forge python=3.15
+          echo /opt/python/bin >>"$GITHUB_PATH"
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/nightly pods

@@ -28,9 +28,8 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
         builder: [manylinux_2_28, musllinux_1_2]
         include:
-          # Debian 10 has glibc 2.28, the oldest that Node 20 supports.
-          - { builder: manylinux_2_28, node: buster, python: slim }
-          - { builder: musllinux_1_2, node: alpine, python: alpine }
+          - { builder: manylinux_2_28, image: slim }
+          - { builder: musllinux_1_2, image: alpine }
           - runner: macos-15-intel
           - runner: macos-15
     steps:
@@ -43,7 +42,7 @@ jobs:
         run: |
           docker run --rm --volume "$PWD:/flota" --workdir /flota "quay.io/pypa/${{ matrix.builder }}_$(uname -m)" sh -ec '
             curl --proto =https --fail --silent --show-error https://sh.rustup.rs | sh -s -- -y --profile minimal
-            export PATH=/root/.cargo/bin:/opt/python/cp314-cp314/bin:$PATH
+            export PATH=/root/.cargo/bin:/opt/python/cp315-cp315/bin:$PATH
             git config --global --add safe.directory /flota
             pip install --group bindings/python/pyproject.toml:release
             release/build --part target/part'
@@ -71,13 +70,11 @@ jobs:
       - &node
         uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - &python
         uses: actions/setup-python@v6
         with:
-          python-version: |
-            3.10
-            3.15
+          python-version: "3.15"
       - uses: azure/setup-helm@v4
       - run: |
           rustup toolchain install stable --profile minimal --component clippy
@@ -113,14 +110,12 @@ jobs:
       - if: runner.os == 'Linux'
         run: |
           test_in() { docker run --rm --init --volume "$PWD:/flota" --workdir /flota "$1" sh release/test target/dist "${@:2}"; }
-          test_in node:20-${{ matrix.node }} archive npm
-          test_in python:3.10-${{ matrix.python }} wheel
-          test_in python:3.15-${{ matrix.python }} wheel
+          test_in node:26-${{ matrix.image }} archive npm
+          test_in python:3.15-${{ matrix.image }} wheel
+          # The builder has the oldest C library that the release supports.
+          test_in "quay.io/pypa/${{ matrix.builder }}_$(uname -m)" archive
       - if: runner.os == 'macOS'
-        run: |
-          release/test target/dist archive npm wheel
-          python3.10 -m venv target/oldest
-          PATH=$PWD/target/oldest/bin:$PATH release/test target/dist wheel
+        run: release/test target/dist archive npm wheel
 
   # Only a release that has passed everywhere gets the name `release`.
   accept:

@@ -15,16 +15,16 @@ class Actor:
     def __init__(self, name: str, process: Process, ledger: Ledger) -> None:
         self.name, self.process, self._ledger = name, process, ledger
 
-    def do(self, command: str, **fields: object) -> "Actor":
+    def do(self, command: str, **fields: object) -> Actor:
         """Queues a command, without waiting for its effect."""
         self.process.popen.stdin.write(json.dumps({"do": command} | fields).encode() + b"\n")
         self.process.popen.stdin.flush()
         return self
 
-    def send(self, bodies: list[Json], results: str = "await", **options: object) -> "Actor":
+    def send(self, bodies: list[Json], results: str = "await", **options: object) -> Actor:
         return self.do("send", topic=TOPIC, bodies=bodies, results=results, options=options)
 
-    def consume(self, source: Json | None = None, until_signal: bool = False, **options: object) -> "Actor":
+    def consume(self, source: Json | None = None, until_signal: bool = False, **options: object) -> Actor:
         source = {"topic": TOPIC, "source_options": {}} | (source or {})
         options = {"handler_timeout": NEVER, "grace": NEVER} | options
         return self.do("consume", **source, group=GROUP, options=options, until_signal=until_signal)
@@ -39,7 +39,7 @@ class Actor:
         assert self.start_closing().finish() == 0, f"{self.name} has failed"
         assert self._ledger.events("closed", actor=self.name, failed=0), f"{self.name} left operations unfinished"
 
-    def start_closing(self) -> "Actor":
+    def start_closing(self) -> Actor:
         return self.do("close", options={"grace": NEVER})
 
     def finish(self) -> int:

@@ -27,7 +27,7 @@ def children(pid):
     for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
         try:
             found[Path(f"/proc/{child}/comm").read_text().strip()] = int(child)
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
     return found
 
@@ -35,7 +35,7 @@ def children(pid):
 def is_running(pid):
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 

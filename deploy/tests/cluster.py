@@ -207,7 +207,7 @@ class Cluster:
                 raise AssertionError(f"{process.popen.args[0]} exited:\n{process.stderr()[-3000:]}")
         try:
             return self.request("GET", "/readyz") == "ok"
-        except (OSError, ApiError):
+        except OSError, ApiError:
             return False
 
     def _start(self, *args):

@@ -124,7 +124,7 @@ class Replicas(PodTestCase):
         # Kubernetes does not allocate the lowest addresses by itself.
         service["spec"] |= {"clusterIP": "10.96.0.2", "clusterIPs": ["10.96.0.2"]}
         self.kubectl("replace", "--force", "-f-", stdin=json.dumps(service))
-        self.wait_for(lambda: all(map(int.__gt__, restarts(), before)), "a pod keeps the old address")
+        self.wait_for(lambda: all(map(int.__gt__, restarts(), before, strict=False)), "a pod keeps the old address")
 
     def assert_not_installed(self, values, problem):
         with self.assertRaisesRegex(AssertionError, problem):

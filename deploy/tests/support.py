@@ -176,7 +176,7 @@ def redis(address, *words, password=None):
 def answers(address, password=None):
     try:
         return redis(address, "PING", password=password) == "PONG"
-    except (OSError, RedisError):
+    except OSError, RedisError:
         return False
 
 

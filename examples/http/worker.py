@@ -22,7 +22,7 @@ def bill(message_id: str, body: bytes) -> int:
     """Returns the verdict: 204 acknowledges the message, 422 dead-letters it, and 503 postpones it."""
     try:
         order = json.loads(body)["order"]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return 422
     # A repeated order yields an invoice with the same id, which consumers with --dedupe skip.
     # An entry of another program may have no id.
@@ -31,7 +31,7 @@ def bill(message_id: str, body: bytes) -> int:
         with closing(HTTPConnection(GATEWAY, timeout=20)) as gateway:
             gateway.request("POST", "/topics/invoices", json.dumps({"order": order}), headers)
             status = gateway.getresponse().status
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return 503
     if status == 200:
         return 204

@@ -1,10 +1,20 @@
 name: Set up the runner
-description: Provides Rust and micromamba. The scripts in .ci install the other programs.
+description: Provides Rust, Node, Python, Java and micromamba. The scripts in .ci install the other programs.
 runs:
   using: composite
   steps:
     - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
       shell: bash
+    - uses: actions/setup-node@v5
+      with:
+        node-version: 26
+    - uses: actions/setup-python@v6
+      with:
+        python-version: "3.15"
+    - uses: actions/setup-java@v5
+      with:
+        distribution: temurin
+        java-version: 25
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none

@@ -154,7 +154,7 @@ class AllHooks(Around):
         return record.levelno >= logging.ERROR
 
 
-def connect(url: str, middleware: list[Any] | None) -> "flota.Fleet":
+def connect(url: str, middleware: list[Any] | None) -> flota.Fleet:
     """With a list of middleware, which may be empty, a thread also reads the metrics."""
     import flota
 

@@ -7,7 +7,7 @@ import os
 import re
 import subprocess
 import threading
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from signal import SIGKILL
 from uuid import UUID
 
@@ -47,7 +47,7 @@ def test_dead_letters_are_counted_listed_and_replayed(fleet, call):
         assert (letter.id, letter.task, letter.headers, letter.attempts) == (failing.id, None, {"tenant": "acme"}, 2)
         assert letter.reason.startswith("TimeoutError: the bank\n")
         assert len(group.dead_letters(limit=2)) == 2
-        assert group.dead_letters(since=datetime.now(timezone.utc) + timedelta(hours=1)) == []
+        assert group.dead_letters(since=datetime.now(UTC) + timedelta(hours=1)) == []
         assert topic.group("other").dead_letters() == []
         is_broken = False
         assert call(group, "replay", ids=[UUID(failing.id)]) == 1

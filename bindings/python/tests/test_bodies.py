@@ -5,7 +5,7 @@ import pickle
 import queue
 from collections import OrderedDict
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -17,7 +17,7 @@ from processes import PATIENCE
 
 import flota
 
-NOON = datetime(2030, 1, 1, 12, tzinfo=timezone.utc)
+NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
 
 
 class Colour(enum.Enum):
@@ -32,7 +32,7 @@ class Customer(pydantic.BaseModel, strict=True):
 @dataclass
 class Order:
     id: int
-    lines: "list[Line]" = field(default_factory=list)
+    lines: "list[Line]" = field(default_factory=list)  # noqa: UP037
     customer: Customer | None = None
 
 
@@ -133,10 +133,10 @@ def test_an_undecodable_body_is_a_dead_letter_without_a_call(fleet, type, body, 
 def test_a_type_that_no_body_can_have_stops_the_worker_before_any_job(fleet):
     @dataclass
     class Unresolved:
-        part: "Missing"  # noqa: F821
+        part: "Missing"  # noqa: F821, UP037
 
     class UnresolvedModel(pydantic.BaseModel):
-        part: "Missing"  # noqa: F821
+        part: Missing  # noqa: F821
 
     for type in (Unresolved, UnresolvedModel, queue.Queue, list[queue.Queue]):
         with pytest.raises(flota.InvalidInput, match="as the type of a body"):

@@ -9,10 +9,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import django
 import pytest
 from processes import python, write
 
-pytestmark = pytest.mark.skipif(sys.version_info < (3, 12), reason="Django 6 needs Python 3.12")
+pytestmark = pytest.mark.skipif(django.VERSION < (6,), reason="the backend needs Django 6")
 
 TESTS = Path(__file__).parent
 PROJECT = TESTS / "django_project"

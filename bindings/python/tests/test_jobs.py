@@ -102,7 +102,6 @@ def test_a_diagnostic_that_quotes_a_failure_omits_its_traceback(flota_brokers, c
     assert "division by zero [" in message and "Traceback" not in message
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="needs task groups")
 def test_a_reject_passes_through_a_task_group(fleet):
     group = fleet.topic("t").group("g", **TRACKED)
 

@@ -1,6 +1,5 @@
 """Runs tasks under the command, its supervisor, forks and gevent."""
 
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from signal import SIGTERM
@@ -128,7 +127,7 @@ def test_an_annotation_may_name_a_later_class(start: Start) -> None:
         import dataclasses
 
         @tasks.task
-        def total(lines: LINES) -> int:
+        def total(lines: list[Line]) -> int:
             return sum(line.count for line in lines)
 
         @dataclasses.dataclass
@@ -138,6 +137,5 @@ def test_an_annotation_may_name_a_later_class(start: Start) -> None:
         with flota.Worker(tasks):
             assert total.send([Line(1), Line(2)]).result(600) == 3
     """
-    annotation = "list[Line]" if sys.version_info >= (3, 14) else "'list[Line]'"
-    with start(SHOP, source.replace("LINES", annotation)) as program:
+    with start(SHOP, source) as program:
         program.finish()

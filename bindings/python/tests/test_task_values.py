@@ -7,7 +7,7 @@ import json
 import queue
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 from uuid import UUID
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from fractions import Fraction
 
 Logged = Callable[[str], list[Any]]
-ORDER, NOON = UUID(int=7), datetime(2030, 1, 2, 12, tzinfo=timezone.utc)
+ORDER, NOON = UUID(int=7), datetime(2030, 1, 2, 12, tzinfo=UTC)
 
 
 @dataclass

@@ -44,7 +44,7 @@ def _parser() -> argparse.ArgumentParser:
 def _is_factory(value: Any) -> bool:
     try:
         inspect.signature(value).bind()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return not inspect.iscoroutinefunction(value)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any, Unpack
 
 from ._arguments import encode_options
 from ._client import Client
@@ -14,9 +14,6 @@ from ._events import Event, value_of
 from ._messages import to_headers
 from ._native import Handle
 from .options import DeadLetterOptions, ReplayOptions
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import Generic, TypeVar, Unpack
 
 from . import _native
 from ._arguments import to_seconds
@@ -23,9 +23,6 @@ from ._messages import Published, Stored, to_headers
 from ._promise import Promise
 from ._sender import Sender
 from .options import Duration, MessageOptions
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 T = TypeVar("T")
 

@@ -35,7 +35,7 @@ from ._receiver import Receiver
 # This many waiting threads get their results directly, each through two file descriptors. Further ones share a queue.
 DIRECT_QUEUES = 16
 
-handling: "ContextVar[Client]" = ContextVar("handling")
+handling: ContextVar[Client] = ContextVar("handling")
 """In a handler, the client that has called it."""
 
 
@@ -72,7 +72,7 @@ class Client:
             self.receiver.start()
             self._has_thread = True
         except RuntimeError:
-            # Python 3.12 starts no thread in an exit hook. Sends work without it.
+            # Python starts no thread while it shuts down. Sends work without it.
             if threading.main_thread().is_alive():
                 raise
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import atexit
 import os
 import sys
-import threading
 import time
 import weakref
 from collections.abc import Callable
@@ -59,9 +58,7 @@ def _close_all() -> int:
 
 
 def _on_child_exit() -> None:
-    # Before Python 3.13, this hook runs before the other threads have ended.
-    is_alone = all(thread.daemon or thread is threading.current_thread() for thread in threading.enumerate())
-    if is_alone and (status := _close_all()):
+    if status := _close_all():
         _exit_now(status)
 
 

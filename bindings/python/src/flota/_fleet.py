@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import Any, TypeVar, Unpack, overload
 
 from ._arguments import encode_options, expect_text, to_seconds
 from ._broadcast import Broadcast
@@ -27,9 +27,6 @@ from .options import (
     TasksOptions,
     TopicOptions,
 )
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 T = TypeVar("T")
 Reply = TypeVar("Reply")

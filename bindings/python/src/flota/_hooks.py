@@ -15,7 +15,7 @@ from ._log import log
 from ._middleware import Outgoing
 from ._verdicts import explain
 
-Layer = Generator[object, None, None]
+Layer = Generator[object]
 """One call of a hook, which yields once."""
 Around = Callable[[Any], Layer]
 
@@ -94,7 +94,7 @@ def expect_callback(function: Any, what: str) -> None:
         inspect.signature(function).bind(None)
     except TypeError as error:
         raise invalid(f"{what} must take one argument: {error}") from None
-    except (ValueError, NameError):
+    except ValueError, NameError:
         pass  # A built-in function may have no signature, and annotations may exist only for type checkers.
 
 

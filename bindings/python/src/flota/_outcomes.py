@@ -22,10 +22,10 @@ from ._receiver import Receiver
 MAX_BACKLOG = 10_000
 WARNING_PAUSE_SECONDS = 60.0
 
-reporting: "ContextVar[Outcomes]" = ContextVar("reporting")
+reporting: ContextVar[Outcomes] = ContextVar("reporting")
 """In `on_outcome`, its caller."""
 
-_all: "weakref.WeakSet[Outcomes]" = weakref.WeakSet()
+_all: weakref.WeakSet[Outcomes] = weakref.WeakSet()
 
 
 class Outcomes:

@@ -51,7 +51,7 @@ class Receiver:
         try:
             self._start_thread(function, ())
         except RuntimeError:
-            # Python 3.12 starts no thread in an exit hook.
+            # Python starts no thread while it shuts down.
             function()
 
     def host_handlers(self) -> None:

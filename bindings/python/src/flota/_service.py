@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import Any, Generic, TypeVar, Unpack, cast
 
 from ._arguments import encode_options, expect_text
 from ._codec import Codec
@@ -15,9 +15,6 @@ from ._messages import Request, to_headers
 from ._native import Handle, Queue
 from ._verdicts import Reject
 from .options import CallOptions, ServiceOptions
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 T = TypeVar("T")
 Reply = TypeVar("Reply")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import functools
 import inspect
-import sys
 import typing
+from annotationlib import Format
 from collections.abc import Callable, Iterable, Mapping
 from inspect import Parameter
 from typing import Any
@@ -161,13 +161,8 @@ def _fields(body: bytes) -> dict[str, Any]:
 
 def _signature_of(function: Callable[..., object]) -> inspect.Signature:
     try:
-        if sys.version_info >= (3, 14):
-            import annotationlib
-
-            # The default would evaluate annotations whose types are defined later.
-            return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
-        else:
-            return inspect.signature(function)
+        # The default would evaluate annotations whose types are defined later.
+        return inspect.signature(function, annotation_format=Format.FORWARDREF)
     except (TypeError, ValueError) as error:
         raise invalid(f"cannot read the parameters of a task: {error}") from None
 

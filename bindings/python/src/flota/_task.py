@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import functools
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, Unpack, cast, overload
 
 from ._arguments import encode_options
 from ._codec import PARSE_ERRORS, Codec, parse_any
@@ -20,8 +20,6 @@ from ._signature import Signature, encode_unchecked
 from .options import Duration, SendOptions
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
     from ._tasks import Tasks
 
 P = ParamSpec("P")

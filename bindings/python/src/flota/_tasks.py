@@ -7,7 +7,7 @@ import operator
 import os
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, overload
+from typing import Any, NoReturn, ParamSpec, TypeVar, Unpack, overload
 from uuid import UUID
 from weakref import WeakKeyDictionary
 
@@ -28,9 +28,6 @@ from ._signature import Signature
 from ._task import Task
 from ._verdicts import Unreadable
 from .options import Duration, TaskOptions, TasksOptions
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -15,10 +15,10 @@ from ._gevent import has_green_threads
 from ._handlers import Call, Source
 from ._log import log
 
-_shared: "WeakValueDictionary[object, Threads]" = WeakValueDictionary()
+_shared: WeakValueDictionary[object, Threads] = WeakValueDictionary()
 
 
-def threads_for(client: Client, source: Source, name: str, concurrency: int) -> "Threads":
+def threads_for(client: Client, source: Source, name: str, concurrency: int) -> Threads:
     if source.pool is None:
         return Threads(client, name, concurrency)
     # Each client has the pool's slots for itself, and a forked process has a new client.

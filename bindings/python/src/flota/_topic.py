@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Generic, TypeVar
+from datetime import UTC, datetime
+from typing import Generic, TypeVar, Unpack
 from uuid import UUID
 
 from . import _native
@@ -17,9 +17,6 @@ from ._handlers import Source
 from ._messages import Stored
 from ._sender import Sender
 from .options import GroupOptions, RecurOptions, SendOptions
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -110,7 +107,7 @@ class Recurring:
             (codec,),
             None,
             lambda queue, _: queue.schedule(handle.part(queue)),
-            lambda _call, tick_ms, _body: datetime.fromtimestamp(tick_ms / 1000, timezone.utc),
+            lambda _call, tick_ms, _body: datetime.fromtimestamp(tick_ms / 1000, UTC),
             codec.encode_returned,
         )
 

@@ -197,5 +197,5 @@ def _read(handler: Callable[[Any], object]) -> list[Handler]:
     except TypeError as error:
         raise invalid(f"the handler {name} must take one argument: {error}") from None
     except NameError:
-        pass  # From Python 3.14, `signature` evaluates annotations, which may exist only for type checkers.
+        pass  # `signature` evaluates annotations, which may exist only for type checkers.
     return [(source, function) for source in sources_of(handler)]

@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from os import PathLike
-from typing import TYPE_CHECKING, Literal, TypedDict
+from typing import TYPE_CHECKING, Literal, Required, TypedDict
 from uuid import UUID
 
 from ._middleware import Middleware
 
 if TYPE_CHECKING:
-    from typing_extensions import Required
-
     from ._group import Pool
 
 Duration = float | timedelta | str

@@ -36,7 +36,7 @@ class History(msgspec.Struct, omit_defaults=True):
     def decode(cls, note: bytes) -> History:
         try:
             return msgspec.convert(json.loads(note), cls)
-        except (ValueError, msgspec.ValidationError):
+        except ValueError, msgspec.ValidationError:
             return cls()
 
     def encode(self) -> bytes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+from annotationlib import Format
 from collections.abc import Callable
 from functools import lru_cache
 from importlib import import_module
@@ -57,9 +58,5 @@ def mismatch(task: Task[..., Any], args: list[Any], kwargs: dict[str, Any], *, u
 
 @lru_cache(maxsize=4096)
 def _signature(function: Callable[..., Any], unwrap: bool) -> inspect.Signature:
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        # An annotation may name a type that only type checkers import.
-        return inspect.signature(function, follow_wrapped=unwrap, annotation_format=Format.FORWARDREF)
-    return inspect.signature(function, follow_wrapped=unwrap)
+    # An annotation may name a type that only type checkers import.
+    return inspect.signature(function, follow_wrapped=unwrap, annotation_format=Format.FORWARDREF)

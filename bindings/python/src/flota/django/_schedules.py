@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from django.tasks import Task
@@ -18,7 +18,7 @@ from ._registry import declared, mismatch
 from ._results import Call, micros_of, route, to_json
 from ._settings import Settings
 
-_EPOCH = datetime.fromtimestamp(0, timezone.utc)
+_EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class Schedule:

@@ -167,7 +167,7 @@ fn block_on(builder: &mut Builder, command: impl Future<Output = Outcome>) -> Ou
 
 fn start_runtime(builder: &mut Builder) -> Result<Runtime, Failure> {
     builder.enable_all().build().map_err(|error| match error.kind() {
-        std::io::ErrorKind::WouldBlock => Failure::no_thread("cannot start the runtime"),
+        io::ErrorKind::WouldBlock => Failure::no_thread("cannot start the runtime"),
         _ => Failure::io("cannot start the runtime", &error),
     })
 }

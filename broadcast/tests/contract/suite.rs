@@ -352,11 +352,12 @@ pub(crate) async fn the_example_runs<R: Rig>() {
 }
 
 pub(crate) async fn run_example(url: &str, environment: &[(&str, String)]) {
-    let path = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("examples/cache_invalidation");
-    let mut example = Command::new(path);
+    // Cargo does not promise how deep in the profile's folder it puts a test.
+    let test = std::env::current_exe().unwrap();
+    let path = test.ancestors().map(|folder| folder.join("examples/cache_invalidation")).find(|path| path.is_file());
+    let mut example = Command::new(path.expect("the example is built by `cargo test`, but not by `cargo test --test`"));
     example.arg(url).env_clear().envs(environment.iter().cloned()).kill_on_drop(true);
-    let output = soon("the example ends", example.output()).await;
-    let output = output.expect("the example is built by `cargo test`, but not by `cargo test --test`");
+    let output = soon("the example ends", example.output()).await.unwrap();
     assert!(output.status.success(), "{output:?}");
     let expected = "b caches apples at 3\na changes apples to 4\nb reads apples at 4\n";
     assert_eq!(String::from_utf8_lossy(&output.stdout), expected);

@@ -101,9 +101,10 @@ impl Ending {
         let (marks, outcomes, tail) = (Marks::default(), Vec::new(), Vec::new());
         let report =
             Report { scenario: name, seed, violations, hash, events: 0, simulated_us: at, marks, outcomes, tail, plan };
-        // Cargo keeps test programs in `target/PROFILE/deps`.
+        // Cargo keeps test programs in `target/PROFILE/build/PACKAGE/HASH/out`.
         let program = std::env::current_exe()?;
-        let profile = program.parent().filter(|folder| folder.ends_with("deps")).and_then(|folder| folder.parent());
+        let profile =
+            program.ancestors().nth(4).filter(|folder| folder.ends_with("build")).and_then(|folder| folder.parent());
         let folder = profile.map_or_else(std::env::temp_dir, PathBuf::from).join("flota-timelines");
         std::fs::create_dir_all(&folder)?;
         std::fs::write(folder.join(&file), draw::page_with_text(&self.film, &report, text))?;

@@ -40,7 +40,10 @@ fn the_command_in_a_report_replays_the_failure() {
     let (involved, events) = (format!("`{order}`"), history(&report));
     assert!(events.lines().filter(|line| line.contains('`')).all(|line| line.contains(&involved)), "{report}");
     assert!(events.contains(&format!("the test stores {involved} in orders on broker")), "{report}");
-    let page = std::fs::read_to_string(line(&report, "timeline: ")).unwrap();
+    let timeline = std::path::Path::new(line(&report, "timeline: "));
+    let profile = timeline.ancestors().nth(2).unwrap();
+    assert!(profile != std::env::temp_dir() && std::env::current_exe().unwrap().starts_with(profile), "{report}");
+    let page = std::fs::read_to_string(timeline).unwrap();
     assert!(page.contains("<svg") && page.contains(">billing 1<") && page.contains(&involved), "{page}");
 
     let mut variables: Vec<_> = command.split(' ').filter_map(|word| word.split_once('=')).collect();

@@ -40,7 +40,7 @@ fn the_command_in_a_report_replays_the_failure() {
     let (involved, events) = (format!("`{order}`"), history(&report));
     assert!(events.lines().filter(|line| line.contains('`')).all(|line| line.contains(&involved)), "{report}");
     assert!(events.contains(&format!("the test stores {involved} in orders on broker")), "{report}");
-    let timeline = std::path::Path::new(line(&report, "timeline: "));
+    let timeline = std::path::PathBuf::from(line(&report, "timeline: "));
     let profile = timeline.ancestors().nth(2).unwrap();
     assert!(profile != std::env::temp_dir() && std::env::current_exe().unwrap().starts_with(profile), "{report}");
     let page = std::fs::read_to_string(timeline).unwrap();

@@ -36,7 +36,7 @@ pub(super) struct TlsStream<S>(Infallible, PhantomData<S>);
 
 impl<S: Stream> TlsStream<S> {
     pub(super) fn new(_: S, session: Session) -> Self {
-        Self(session.0, PhantomData)
+        match session.0 {}
     }
 
     pub(super) fn poll_handshake(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {

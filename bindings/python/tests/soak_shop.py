@@ -25,7 +25,7 @@ from processes import get, is_running, metrics_address, python, redis_server, to
 from test_shop import CALLS, ORDER, SHOP
 
 RATE = 200
-WORKER = ("-m", "flota", "shop_with_ledger:tasks", "--processes", 2, "--max-jobs", 1000, "--metrics", "127.0.0.1:0")
+WORKER = ("-m", "flota", "shop_with_ledger:tasks", "--processes", 2, "--metrics", "127.0.0.1:0")
 COUNTERS = {"flota_messages_acknowledged_total": "", "flota_task_outcomes_total": 'state="done"'}
 # A count takes up to 1.5 s to reach the supervisor. The rest is for a busy machine.
 REPORT_SECONDS = 2.5
@@ -77,7 +77,7 @@ class Soak:
             faults = []
             while (left := end - time.monotonic()) > 0:
                 time.sleep(min(left, self.random.uniform(5, 12)))
-                faults = faults or self.random.sample([self.hang, self.crash, self.deploy], 3)
+                faults = faults or self.random.sample([self.hang, self.hang_until_stuck, self.crash, self.deploy], 4)
                 faults.pop()()
             load.result()
             drain.result()
@@ -104,6 +104,14 @@ class Soak:
         id = self.shop.check_stock.using(headers={"fault": "hang"}).send("tea").id
         self.sent[id] = "check_stock"
 
+    def hang_until_stuck(self):
+        """Deploys without `--max-jobs`, which would retire the child before its handler counts as stuck."""
+        self.deploy(limits=())
+        old, new = self.deployments[-2:]
+        old.program.wait()
+        self.hang()
+        new.program.expect("a handler is stuck")
+
     def crash(self):
         deployment = self.deployments[-1]
         output = deployment.program.output
@@ -114,10 +122,10 @@ class Soak:
                 os.kill(pid := self.random.choice(pids), SIGKILL)
                 deployment.kills[pid] = time.time()
 
-    def deploy(self):
+    def deploy(self, limits=("--max-jobs", 1000)):
         path = os.pathsep.join([str(Path(__file__).resolve().parent), *sys.path])
         env = {"FLOTA_NAMESPACE": "soak", "SHOP_LEDGER": str(self.path), "PYTHONPATH": path}
-        program = self.stack.enter_context(python(*WORKER, brokers=os.environ["FLOTA_BROKERS"], env=env))
+        program = self.stack.enter_context(python(*WORKER, *limits, brokers=os.environ["FLOTA_BROKERS"], env=env))
         self.deployments.append(Deployment(program))
         for old in self.deployments[-2:-1]:
             old.program.signal(SIGTERM)
@@ -170,7 +178,7 @@ class Soak:
             yield f"lost jobs, such as {sorted(lost)[:5]}"
         if wrong := [id for id in dead - self.declined if id in self.sent and self.sent[id] not in FRAGILE]:
             yield f"healthy jobs are dead letters, such as {wrong[:5]}"
-        if not (self.lines("hung") and kills and causes["it has made"] and len(self.deployments) > 1):
+        if not (kills and causes["it has made"] and causes["a handler is stuck"]):
             yield "a kind of fault did not occur; run for longer"
         if ended := [it for it in re.findall(r".*\[process_(?:ended|killed)]", logs) if "by signal 9" not in it]:
             yield f"processes have failed: {ended[:5]}"

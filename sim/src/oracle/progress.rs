@@ -4,7 +4,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -49,6 +49,8 @@ const SLACK_US: u64 = 2_000_000;
 
 /// How long a reader backs off after an error reply.
 const REST_US: u64 = 5_000_000;
+/// How long a suspect's last attempt waits for the jobs that run in its process.
+const PATIENCE_US: u64 = 10_000_000;
 
 impl Progress {
     pub(crate) fn new(plan: &Plan) -> Self {
@@ -113,6 +115,7 @@ impl Progress {
         let stalled = if self.full.iter().any(Option::is_some) { stalled(scene) } else { BTreeMap::new() };
         let hands = scene.ledger.hands.open().flat_map(|(who, _)| scene.ledger.hands.left(who));
         let suspects: Vec<&HandState> = hands.filter(|hand| hand.is_held() && hand.deliveries > 1).collect();
+        let isolating = isolating_services(scene);
         for (who, consumer) in scene.ledger.hands.open() {
             let busy = self.busy.entry(who).or_default();
             // A claim reserves the free credit until its reply arrives, so a congested connection to one broker can
@@ -124,6 +127,9 @@ impl Progress {
             }
             if consumer.held + stalled.get(&who).copied().unwrap_or(0) >= consumer.in_flight {
                 busy.full = scene.at;
+            }
+            if verdict.exempts(isolating.contains(&who.service), "exempt from 29, 45 and 48: a last attempt waits") {
+                (busy.held, busy.full) = (scene.at, scene.at);
             }
             for suspect in suspects.iter().filter(|hand| hand.who.service == who.service) {
                 busy.suspect = scene.at;
@@ -364,6 +370,31 @@ pub(super) fn active<'a>(who: Who, scene: &Scene<'a>) -> Option<&'a ConsumerStat
 
 fn is_full(what: &Trouble) -> bool {
     matches!(what, Trouble::BrokerFull { .. })
+}
+
+/// Returns the services in which a suspect's last attempt waits for running jobs. The driver holds that delivery back,
+/// so only its claim is observable, which the broker has not counted.
+fn isolating_services(scene: &Scene<'_>) -> BTreeSet<u32> {
+    let mut services = BTreeSet::new();
+    if scene.plan.fidelity != Fidelity::Full {
+        return services;
+    }
+    let (hands, last_attempt) = (&scene.ledger.hands, u64::from(scene.plan.knobs.max_deliveries.max(3)));
+    for ((broker, key), stream) in &scene.ledger.streams {
+        for (id, pending) in stream.groups.values().flat_map(|group| &group.pending) {
+            let (Some(who), Some(entry)) = (Who::named(&pending.consumer), stream.entries.get(id)) else { continue };
+            if u64::from(entry.attempt) + pending.deliveries < last_attempt || active(who, scene).is_none() {
+                continue;
+            }
+            let spot = Spot { broker: *broker, key: key.clone(), id: *id };
+            let Some(taken) = hands.taken(&spot, who).filter(|at| scene.at <= at + PATIENCE_US) else { continue };
+            let is_delivered = hands.at(&spot).any(|hand| hand.who == who && hand.at >= taken);
+            if !is_delivered && hands.open().any(|(other, of)| other.service == who.service && of.held > 0) {
+                services.insert(who.service);
+            }
+        }
+    }
+    services
 }
 
 /// The driver starts no other job during a suspect's last attempt, if that is at least the third, until it times out.

@@ -1,7 +1,7 @@
 use flota_core::config::Endpoint;
 use flota_core::id::{ConnId, Id};
 
-use super::super::consumer::tests::{ONE, consuming};
+use super::super::consumer::tests::{ONE, OTHER, consuming};
 use super::super::testing::Bench;
 use super::*;
 use crate::oracle::testing::NOTHING;
@@ -10,7 +10,10 @@ use crate::seen::{Line, Phase, Word};
 use crate::world::broker_address;
 
 fn bench() -> Bench {
-    let mut plan = consuming();
+    bench_of(consuming())
+}
+
+fn bench_of(mut plan: Plan) -> Bench {
     plan.faults = vec![Fault { at_ms: 0, for_ms: 60_000, what: Trouble::BrokerFull { broker: 0 } }];
     let mut bench = Bench::new(plan, |plan| Box::new(Progress::new(plan)));
     bench.begin();
@@ -87,6 +90,27 @@ fn an_in_flight_message_may_stay_pending_until_it_is_settled() {
     bench.settled(0, 1, Given::Done);
     wait(&mut bench, 9);
     assert_eq!(bench.violated(), [45], "its acknowledgement must have come");
+}
+
+#[test]
+fn only_a_last_attempt_may_wait_for_running_jobs_and_only_for_ten_seconds() {
+    let violated = |fidelity, attempts_left: u64, is_job_running, seconds| {
+        let plan = Plan { fidelity, ..consuming() };
+        let deliveries = u64::from(plan.knobs.max_deliveries) - attempts_left;
+        let mut bench = bench_of(plan);
+        if is_job_running {
+            bench.received(1);
+        }
+        bench.added(2);
+        bench.pending_at(2, ONE, Some(OTHER), 30_000, deliveries);
+        wait(&mut bench, seconds);
+        bench.violated()
+    };
+    assert_eq!(violated(Fidelity::Full, 1, true, 16), NOTHING);
+    assert_eq!(violated(Fidelity::Full, 1, true, 19), [45]);
+    assert_eq!(violated(Fidelity::Full, 1, false, 9), [45]);
+    assert_eq!(violated(Fidelity::Full, 2, true, 9), [45]);
+    assert_eq!(violated(Fidelity::Fast, 1, true, 9), [45]);
 }
 
 #[test]

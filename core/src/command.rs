@@ -226,7 +226,12 @@ impl Script {
 impl Lua {
     /// The command that runs the script. The link replaces a digest with the text if the server may lack the script.
     pub(crate) fn call(self, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> Command {
-        let head = self.head(if self.is_sent_by_digest() { By::Sha1 } else { By::Text });
+        self.call_by(if self.is_sent_by_digest() { By::Sha1 } else { By::Text }, keys, args)
+    }
+
+    /// Like [`call`](Self::call), but the caller chooses between the digest and the text.
+    pub(crate) fn call_by(self, by: By, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> Command {
+        let head = self.head(by);
         let count = alloc::format!("{}", keys.len()).into();
         let keys = keys.iter().map(|key| Bytes::copy_from_slice(key.as_str().as_bytes()));
         Command::Raw(head.into_iter().chain([count]).chain(keys).chain(args).collect())

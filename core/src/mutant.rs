@@ -299,6 +299,7 @@ mutants! {
     LastAttemptShared, "last-attempt-shared", "the last attempt after a crash runs beside other jobs";
     PayloadPagesDropped, "payload-pages-dropped", "a read with separate payloads delivers only its first page";
     ConnectingUnasked, "connecting-unasked", "a new consumer looks for duplicates only on the brokers that were ready first";
+    RecordAlwaysByDigest, "record-always-by-digest", "a final record goes by digest to a server that keeps losing its scripts";
 }
 
 /// A part of Flota whose mutants need their own kind of simulation.

@@ -19,7 +19,7 @@ pub(super) use self::screen::Screen;
 use super::GateSource;
 use super::io::{Io, Tag};
 use super::script::{Response, numbers, word};
-use crate::command::Command;
+use crate::command::{By, Command};
 use crate::diagnostic::Diagnostic;
 use crate::driver::message::{Decision, Fault};
 use crate::id::{BrokerId, DeliveryId};
@@ -117,12 +117,12 @@ impl Update {
 /// Writes records of one subscription and one broker. Returns the broker that gets them, if any is ready.
 pub(super) fn write(records: &[Update], tag: Tag, io: &mut Io<'_>) -> Option<BrokerId> {
     let broker = io.brokers.or_other(io.engine, records.first()?.broker)?;
-    io.send(broker, write_call(records, io)?, tag);
+    io.send(broker, write_call(records, By::Sha1, io)?, tag);
     Some(broker)
 }
 
 /// The call that stores records of one subscription, which are all running or all final. `None` if there are none.
-pub(super) fn write_call(records: &[Update], io: &Io<'_>) -> Option<Command> {
+pub(super) fn write_call(records: &[Update], by: By, io: &Io<'_>) -> Option<Command> {
     let Update { source, state, .. } = records.first()?;
     let mut keys = alloc::vec![key::cancel_marks(source.topic())];
     keys.extend(records.iter().map(|record| key::job(source.topic(), record.id)));
@@ -142,7 +142,7 @@ pub(super) fn write_call(records: &[Update], io: &Io<'_>) -> Option<Command> {
     });
     let sent = io.engine.fleet_time(io.now.mono);
     let args = [word(source.group()), word(sent.ceiling()), word(io.brokers.len()), word(sent)];
-    Some(Lua::Track.call(&keys, args.into_iter().chain(jobs)))
+    Some(Lua::Track.call_by(by, &keys, args.into_iter().chain(jobs)))
 }
 
 /// Asks a second broker for the cancel marks of `records`, because a failover can lose those of their own. Returns whether

@@ -2,6 +2,10 @@
 //!
 //! The engine sends a settlement until its message's store confirms it, and after that nothing would correct the job's status.
 //! So a record is also kept until that store confirms it. Meanwhile another broker has a copy, which lookups find.
+//!
+//! A record precedes its settlement on one connection. If the server answers the record with `NOSCRIPT`, the settlement runs
+//! first, and a crash in that round trip loses the record. The script's text prevents that, but is too large to send with
+//! every job, so records carry it only while servers [lose their scripts](ScriptLosses).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -9,11 +13,13 @@ use core::mem;
 use core::time::Duration;
 
 use super::{BATCH, Update};
+use crate::command::By;
 use crate::driver::controls::GateSource;
 use crate::driver::controls::io::{Io, Tag};
 use crate::driver::controls::script::Response;
 use crate::driver::message::Fault;
 use crate::id::BrokerId;
+use crate::mutant::Mutant;
 use crate::op::Verdict;
 use crate::output::Delivery;
 use crate::sync::Arc;
@@ -27,6 +33,8 @@ const BATCH_BYTES: usize = 1 << 20;
 const STORE_WAIT: Duration = Duration::from_secs(600);
 /// A shorter wait for a limit is not worth a write.
 const LONG_WAIT: Duration = Duration::from_secs(1);
+/// How long records carry the script's text after a `NOSCRIPT`.
+const TEXT_FOR: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(in crate::driver::controls) struct FinalRecords {
@@ -35,6 +43,25 @@ pub(in crate::driver::controls) struct FinalRecords {
     unconfirmed: Vec<Batch>,
     /// The batches whose stores are unavailable.
     stranded: Vec<Batch>,
+    losses: ScriptLosses,
+}
+
+/// Expects a server that has lost its scripts to lose them again, as when another application's scripts evict them.
+#[derive(Default)]
+struct ScriptLosses {
+    /// The client's `NOSCRIPT` replies so far.
+    count: u64,
+    text_until: Mono,
+}
+
+impl ScriptLosses {
+    /// How to send the script, given the current number of `NOSCRIPT` replies.
+    fn update(&mut self, count: u64, now: Mono) -> By {
+        if mem::replace(&mut self.count, count) != count {
+            self.text_until = now + TEXT_FOR;
+        }
+        if now < self.text_until { By::Text } else { By::Sha1 }
+    }
 }
 
 /// Records of one subscription and one broker.
@@ -47,7 +74,7 @@ struct Batch {
 
 impl Batch {
     /// Writes the batch to its store, or else makes sure that a ready broker has a copy. Returns it if it must be kept.
-    fn write(mut self, io: &mut Io<'_>) -> Option<Self> {
+    fn write(mut self, by: By, io: &mut Io<'_>) -> Option<Self> {
         let first = self.records.first().filter(|_| self.copy.is_none_or(|(_, until)| io.now.mono < until))?;
         if let Some(own) = io.brokers.with_store_of(io.engine, first.broker) {
             // If a failover undoes a success, deduplication skips the job instead of recording it again.
@@ -56,11 +83,11 @@ impl Batch {
                 let done = done.filter(|record| record.source.named_tasks().is_none() || is_reusable(record.id));
                 // The second broker has no record of the start.
                 let done: Vec<Update> = done.map(|record| Update { started: None, ..record.clone() }).collect();
-                if let Some(call) = super::write_call(&done, io) {
+                if let Some(call) = super::write_call(&done, by, io) {
                     io.send(second, call, Tag::Records(Vec::new()));
                 }
             }
-            io.send(own, super::write_call(&self.records, io)?, Tag::Records(self.records));
+            io.send(own, super::write_call(&self.records, by, io)?, Tag::Records(self.records));
             return None;
         }
         if !self.copy.is_some_and(|(broker, _)| io.engine.is_ready(broker)) {
@@ -119,6 +146,8 @@ impl FinalRecords {
 
     /// Writes the records, oldest first. A late one cannot undo the end of a run.
     pub(crate) fn flush(&mut self, io: &mut Io<'_>) {
+        let by = self.losses.update(io.engine.stats().noscript, io.now.mono);
+        let by = if io.engine.is_mutant(Mutant::RecordAlwaysByDigest) { By::Sha1 } else { by };
         let mut due = if io.has_fleet_changed { mem::take(&mut self.stranded) } else { Vec::new() };
         due.append(&mut self.unconfirmed);
         let mut open: BTreeMap<_, (Batch, usize)> = BTreeMap::new();
@@ -132,7 +161,7 @@ impl FinalRecords {
             }
         }
         let batches = due.into_iter().chain(open.into_values().map(|(batch, _)| batch));
-        self.stranded.extend(batches.filter_map(|batch| batch.write(io)));
+        self.stranded.extend(batches.filter_map(|batch| batch.write(by, io)));
     }
 
     pub(crate) fn on_response(&mut self, records: Vec<Update>, response: &Response, io: &mut Io<'_>) {
@@ -141,5 +170,18 @@ impl FinalRecords {
             (Err(Fault::Unavailable), _) => self.unconfirmed.push(Batch { records, copy: None }),
             (_, Some(record)) => drop(super::cancelled(response, &record.source, io)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_carry_the_text_for_ten_minutes_after_each_loss() {
+        let mut losses = ScriptLosses::default();
+        let sent = [(0, 0), (1, 10), (1, 609), (1, 610), (3, 700), (4, 1_200), (4, 1_799), (4, 1_800)]
+            .map(|(count, seconds)| losses.update(count, Mono::default() + Duration::from_secs(seconds)) == By::Text);
+        assert_eq!(sent, [false, true, true, false, true, true, true, false]);
     }
 }

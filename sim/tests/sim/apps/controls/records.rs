@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use flota_core::command::Command;
 use flota_core::driver::app::TrackedState::{self, *};
 use flota_core::driver::app::{Client, HandlerResult, Job, Message, MessageId, Reject, Worker};
-use flota_sim::apps::{Apps, Env};
+use flota_sim::apps::{Apps, Env, check};
 use tokio::time::sleep;
 
-use super::super::{HOUR, SECOND};
+use super::super::{HOUR, SECOND, seeds};
 use super::fill;
 
 /// Its jobs take 10 s. With `grace`, it stops by closing its client.
@@ -168,4 +169,46 @@ fn a_producer_reports_a_job_that_expires_before_its_resend() {
         Ok(())
     });
     apps.run().unwrap();
+}
+
+/// The broker loses its scripts during each of two jobs. The worker is killed just after it has finished the second.
+fn crash_after_a_second_flush(seed: u64) -> Apps {
+    let worker = async |client: Client, env: Env| {
+        let handle = async |job: Job| -> HandlerResult {
+            // The start of the job has reloaded the script of the records.
+            sleep(SECOND / 10).await;
+            for broker in client.fleet().iter() {
+                client.command(broker.id, Command::Raw(["SCRIPT".into(), "FLUSH".into()].into())).await?;
+            }
+            if job.text()? == "second" && job.attempt() == 1 {
+                let env = env.clone();
+                tokio::spawn(async move {
+                    sleep(Duration::from_millis(1)).await;
+                    env.kill("worker", 0, SECOND);
+                });
+            }
+            Ok(())
+        };
+        client.topic("t").group("g").track(HOUR).run(&handle).await
+    };
+    Apps::new(seed).brokers(1).service("worker", 1, worker).test(async |client, _| {
+        for body in ["first", "second"] {
+            let id = client.topic("t").send(body).await?.id;
+            let status = client.topic("t").group("g").wait(id, 120 * SECOND).await?;
+            assert_eq!(status.state, Done, "the record was lost");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_settlement_does_not_overtake_its_record_on_a_server_that_keeps_losing_its_scripts() {
+    check(seeds(), crash_after_a_second_flush).unwrap();
+}
+
+#[test]
+#[cfg(feature = "mutants")]
+fn a_record_that_always_goes_by_digest_is_caught() {
+    use flota_core::mutant::Mutant;
+    super::assert_caught(Mutant::RecordAlwaysByDigest, crash_after_a_second_flush, "the record was lost");
 }

@@ -61,6 +61,14 @@ export type ConnectOptions = Optional<{
   service: string;
   /** How long a send waits for a broker. Default: 30 s. */
   wait: Duration;
+  /**
+   * Where keyed messages go while their key's broker is unavailable. With `'rehome'`, the default, the key moves to another
+   * broker after `rehomeAfter`, which can reorder its messages. With `'strict'`, it never moves, and its sends fail after `wait`.
+   * Strict placement excludes `bootstrap` and `discover`, and every producer must use it with the same addresses.
+   */
+  placement: 'rehome' | 'strict';
+  /** How long a broker must be unavailable before its keys move, and available again before they move back. Default: 6 s. */
+  rehomeAfter: Duration;
   /** The size of the largest body. Default: 16 MiB. */
   bodyBytes: number;
   /** The size of unfinished sends, plus 1 KiB each, at which further ones fail as `overloaded`. Default: 256 MiB. */

@@ -48,6 +48,10 @@ test('a wrong option throws at once, and names itself', (t) => {
     [() => connect(fleet.addresses, { user: 'app' }), /passwordFile/],
     [() => connect(fleet.addresses, { tls: { caFile: '/nonexistent' } }), /tls.caFile/],
     [() => connect(fleet.addresses, { logger: {} }), /logger must be/],
+    [() => connect(fleet.addresses, { placement: 'fixed' }), /placement must be "rehome" or "strict", not "fixed"/],
+    ...[-1, '6', true].map((rehomeAfter) => [() => connect(fleet.addresses, { rehomeAfter }), /rehomeAfter must be a duration/]),
+    [() => connect({ bootstrap: fleet.addresses, placement: 'strict' }), /placement="strict" .* instead of bootstrap/],
+    [() => connect(fleet.addresses, { discover: '127.0.0.1:63000', placement: 'strict' }), /placement="strict" .* discovery off/],
     [() => testFleet({ brokers: 0 }), /from 1 to 64/],
   ]) assert.throws(call, failure(InvalidInput, 'invalid_input', message));
   for (const open of [(name) => topic.group(name), ...['topic', 'broadcast', 'service'].map((kind) => fleet[kind].bind(fleet))]) {

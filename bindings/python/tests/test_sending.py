@@ -11,6 +11,7 @@ import pytest
 from processes import PATIENCE
 
 import flota
+from flota.testing import Brokers
 
 TRACE = {"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}
 
@@ -23,6 +24,14 @@ def test_a_job_has_the_fields_of_its_message(fleet):
     assert (job.data, job.id, job.key, job.topic, job.group, job.attempt) == (7, str(id), "é", "t", "g", 1)
     assert (job.headers, job.trace) == ({"a": "b"} | TRACE, TRACE)
     assert job.fence.token > 0
+
+
+def test_strict_placement_applies_to_the_brokers_of_a_test():
+    topic = flota.connect(placement="strict", rehome_after=timedelta(0)).topic("t", wait=3)
+    with Brokers(2) as brokers:
+        brokers.kill(0)
+        with pytest.raises(flota.BulkError):
+            topic.send_all(range(64), each=lambda number: {"key": f"key-{number}"})
 
 
 def test_a_lone_async_send_does_not_wait_for_the_next_turn_of_its_loop(flota_brokers, fleet):

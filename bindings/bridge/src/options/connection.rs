@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use flota_tokio::Options;
-use flota_tokio::config::ConfigError;
+use flota_tokio::config::{ConfigError, Placement};
 use serde_json::Value;
 
 use super::{Builder, Fields};
@@ -28,6 +28,7 @@ const TLS: [(&str, &str); 5] = [
     ("key_passphrase", "FLOTA_TLS_KEY_PASSPHRASE"),
     ("server_name", "FLOTA_TLS_SERVER_NAME"),
 ];
+const PLACEMENTS: [(&str, Placement); 2] = [("rehome", Placement::Rehome), ("strict", Placement::Strict)];
 
 pub(crate) struct Connection {
     dialect: Dialect,
@@ -36,6 +37,8 @@ pub(crate) struct Connection {
     given: Given,
     service: Option<String>,
     wait: Option<Duration>,
+    placement: Option<Placement>,
+    rehome_after: Option<Duration>,
     body_bytes: Option<u32>,
     pending_bytes: Option<u32>,
     slow_when_failing: Option<bool>,
@@ -70,6 +73,8 @@ impl Connection {
                 given,
                 service: fields.text("service")?,
                 wait: fields.duration("wait")?,
+                placement: fields.choice("placement", &PLACEMENTS)?,
+                rehome_after: fields.duration("rehome_after")?,
                 body_bytes: fields.count("body_bytes")?,
                 pending_bytes: fields.count("pending_bytes")?,
                 slow_when_failing: fields.flag("slow_when_failing")?,
@@ -82,9 +87,14 @@ impl Connection {
     /// Checks the addresses, and keeps only the options that need no file, no variable and no socket.
     pub(crate) fn offline(dialect: Dialect, json: &str) -> Result<Self, Failure> {
         let mut this = Self::read(dialect, json, HashMap::new())?;
+        // The client refuses strict placement in a changing fleet before it opens a socket, so these can be checked too.
+        let mut changing = this.given.clone();
+        let is_strict = this.placement == Some(Placement::Strict);
+        changing.retain(|variable, _| is_strict && ["FLOTA_BOOTSTRAP", "FLOTA_DISCOVER"].contains(variable));
         this.given.retain(|variable, _| ["FLOTA_BROKERS", "FLOTA_BOOTSTRAP", "FLOTA_NAMESPACE"].contains(variable));
         this.options().map(drop).map_err(|error| this.explain(&error))?;
         this.given.retain(|variable, _| !SOURCES.contains(variable));
+        this.given.extend(changing);
         // Without a broker, a client would bind the port of announcements.
         this.env.insert("FLOTA_BROKERS".into(), "127.0.0.1:1".into());
         Ok(this)
@@ -99,6 +109,8 @@ impl Connection {
         let config = options.config_mut();
         config.service.clone_from(&self.service);
         config.timing.send_init = self.wait.unwrap_or(config.timing.send_init);
+        config.placement = self.placement.unwrap_or(config.placement);
+        config.timing.rehome_after = self.rehome_after.unwrap_or(config.timing.rehome_after);
         config.limits.body_bytes = self.body_bytes.unwrap_or(config.limits.body_bytes);
         config.limits.backlog_bytes = config.limits.backlog_bytes.max(config.limits.body_bytes.into());
         Ok(options)
@@ -115,7 +127,10 @@ impl Connection {
             None if error.field.starts_with(char::is_uppercase) => error.field.into(),
             None => self.dialect.spell(error.field.trim_start_matches("limits.")),
         };
-        Failure::invalid(self.dialect.translate(&error.to_string().replacen(error.field, &name, 1)))
+        // The client shows a placement as its Rust variant.
+        let value = if error.field == "placement" { error.value.to_lowercase() } else { error.value.clone() };
+        let text = ConfigError::new(error.field, &value, error.must).to_string();
+        Failure::invalid(self.dialect.translate(&text.replacen(error.field, &name, 1)))
     }
 }
 

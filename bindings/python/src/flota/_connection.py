@@ -24,7 +24,17 @@ from ._promise import Promise
 Start = Callable[[Client, Queue], int]
 
 # The options that still apply to the brokers of a test.
-PORTABLE_OPTIONS = ("namespace", "service", "wait", "body_bytes", "pending_bytes", "slow_when_failing", "middleware")
+PORTABLE_OPTIONS = (
+    "namespace",
+    "service",
+    "wait",
+    "placement",
+    "rehome_after",
+    "body_bytes",
+    "pending_bytes",
+    "slow_when_failing",
+    "middleware",
+)
 # Each client has threads, and sockets to every broker.
 MANY_CLIENTS = 32
 

@@ -64,6 +64,15 @@ class ConnectOptions(TypedDict, total=False):
     """This program's name, as operators see it in the names of connections and consumers."""
     wait: Duration | None
     """How long a send waits for a broker. Default: 30 s."""
+    placement: Literal["rehome", "strict"] | None
+    """Where keyed messages go while their key's broker is unavailable. Default: "rehome".
+
+    With "rehome", the key moves to another broker after `rehome_after`, which can reorder its messages. With "strict",
+    it never moves, and its sends fail after `wait`. Strict placement excludes `bootstrap` and `discover`, and every
+    producer must use it with the same addresses.
+    """
+    rehome_after: Duration | None
+    """How long a broker must be unavailable before its keys move, and available before they return. Default: 6 s."""
     body_bytes: int | None
     """The size of the largest body. Default: 16 MiB."""
     pending_bytes: int | None

@@ -34,6 +34,13 @@ class Load:
     def flota(self, *args, **options):
         return self._test.kubectl("exec", "--stdin", self._pod, "--", "flota", *args, **options)
 
+    def start_program(self, *args: object) -> support.Process:
+        """Starts a program in the pod, with a pipe as its standard input."""
+        command = ("kubectl", "--namespace", self._test.namespace, "exec", "--stdin", self._pod, "--", *args)
+        process = self._test.start(*ON_NODE, *command, stdin=subprocess.PIPE)
+        self._test.addCleanup(process.popen.stdin.close)
+        return process
+
     def start(self):
         """Sends 20 messages a second to the topic `live`, which two consumers read."""
         self.consume("live")
@@ -100,10 +107,7 @@ class Load:
         return "\n".join(process.stderr()[-3000:] for process in (self._producer, *self._consumers) if process)
 
     def _start(self, *args):
-        command = ("kubectl", "--namespace", self._test.namespace, "exec", "--stdin", self._pod, "--", "flota", *args)
-        process = self._test.start(*ON_NODE, *command, stdin=subprocess.PIPE)
-        self._test.addCleanup(process.popen.stdin.close)
-        return process
+        return self.start_program("flota", *args)
 
     def _feed(self):
         with contextlib.suppress(BrokenPipeError), self._producer.popen.stdin as lines:

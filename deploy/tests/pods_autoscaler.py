@@ -4,12 +4,18 @@ import json
 import time
 from pathlib import Path
 
+import keyed_app
 import metrics_adapter
+from ledger import Ledger
 from load import Load
 from pods import NODE, ON_NODE, PodTestCase
 from support import free_port
 
 WINDOW_SECONDS = 10
+# Outlasts the 20 s after which a drain moves the backlog of a running group.
+BACKLOG_SECONDS = 30
+# Retries and pauses add to a key's backlog. Without a limit, each wait of the test would be longer than the last.
+KEYED_FLAGS = (f"--max-age={BACKLOG_SECONDS + 5}", "--fail-every=500")
 
 
 class AutoscalerTest(PodTestCase):
@@ -38,6 +44,14 @@ class AutoscalerTest(PodTestCase):
         self.wait_for(lambda: self.size() == size, f"the fleet does not reach {size} brokers")
         self.wait_for_rollout()
         self.report(f"memory: {[self.memory_percent(f'flota-{number}') for number in range(size)]}%")
+
+    def shrink_to(self, size: int) -> float:
+        """Raises the CPU target, and waits for the removal of one broker. Returns a time just before its drain."""
+        polls = [time.monotonic()]
+        self.upgrade({"autoscaling": {"targetCPU": "900m"}})
+        self.wait_for(lambda: polls.append(time.monotonic()) or self.size() == size, "the fleet does not shrink")
+        self.wait_for_rollout()
+        return polls[-2]
 
     def assert_stays(self, size, reason):
         """Waits until the autoscaler gives the reason, and for longer than it delays a removal."""
@@ -76,3 +90,41 @@ class AutoscalerTest(PodTestCase):
         self.upgrade({"autoscaling": {"targetCPU": "1m", "maxReplicas": 3}})
         self.wait_for_size(3)
         load.verify()
+
+    def test_keys_keep_their_order_while_the_fleet_grows_and_shrinks(self) -> None:
+        self.register(metrics_adapter.RESOURCE)
+        self.install({"replicaCount": 2, "auth": {"enabled": False}})
+        self.wait_for_rollout()
+        # The autoscaler waits for a minute before it adds a broker, in which the load starts.
+        policy = {"enabled": True, "minReplicas": 2, "maxReplicas": 3, "targetCPU": "1m"}
+        shrinking = {"scaleDownWithoutMemory": True, "scaleDownAfterSeconds": WINDOW_SECONDS}
+        self.upgrade({"autoscaling": policy | shrinking})
+        source = Path(keyed_app.__file__).read_text()
+        ledger = Ledger(Load(self).start_program("python3", "-c", source, "flota", BACKLOG_SECONDS, *KEYED_FLAGS))
+        ledger.wait_for_every_key()
+        self.assertEqual(self.size(), 2, "the fleet grew before the load had started")
+
+        self.wait_for_size(3)
+        joined, joiner = time.monotonic(), f"{self.get('pod/flota-2')['status']['podIP']}:6379"
+        joiner_log = self.follow_log("flota-2")
+        # The guarantee excludes a drain while a partition of the joiner still waits for the older backlog.
+        ledger.wait_for_sends_before(joined + 15)
+        ledger.wait_for_broker(joiner)
+
+        leaving = self.shrink_to(2)
+        joiner_log.wait()
+        ledger.finish()
+
+        taken = [job for job in ledger.handled.values() if job.broker == joiner]
+        moved = ledger.moved_from(joiner, leaving)
+        self.report(f"{ledger.summary()}; the third broker delivered {len(taken)}, and its drain moved {len(moved)}")
+        logs = (joiner_log.stdout(), *(self.kubectl("logs", name) for name in ("flota-0", "flota-1")))
+        if faults := ledger.faults(*logs):
+            self.fail("\n".join(faults))
+        self.assertEqual(self.claim_states(), ["in-use", "in-use", "drained"])
+        self.assertEqual(len({job.worker for job in ledger.jobs}), keyed_app.WORKERS)
+        self.assertTrue(any(job.failed for job in ledger.jobs), "no retry blocked a key")
+        self.assertTrue(moved, f"the drain moved no message:\n{joiner_log.stdout()}")
+        switch = min(ledger.send_of(job).begun for job in taken)
+        waiting = {job.key for job in ledger.backlog(switch)}
+        self.assertLessEqual({job.key for job in taken}, waiting, "a key had no backlog when it moved to the joiner")

@@ -22,8 +22,6 @@ import urllib.parse
 TOPIC, PARTITIONS, WORKERS, PRODUCERS, KEYS_EACH = "keyed", 8, 2, 3, 12
 KEYS = PRODUCERS * KEYS_EACH
 JOB_SECONDS = 0.25
-# With the default, messages that wait for their key use up the credit, and the workers fall ever further behind.
-IN_FLIGHT = 1024
 
 finishing, printing = threading.Event(), threading.Lock()
 
@@ -34,6 +32,7 @@ def main() -> None:
     parser.add_argument("backlog", type=float, help="the seconds of work that each key starts with")
     parser.add_argument("--max-age", type=float, default=math.inf, help="a job takes no time after so many seconds")
     parser.add_argument("--fail-every", type=int, default=0, help="one job in so many fails once; default: none")
+    parser.add_argument("--in-flight", type=int, default=0, help="for each worker; default: that of the command")
     args = parser.parse_args()
     flota, backlog = args.flota, round(args.backlog / JOB_SECONDS)
     subprocess.run([flota, "topic", "grow", TOPIC, str(PARTITIONS)], stdout=sys.stderr, check=True)
@@ -51,7 +50,7 @@ def main() -> None:
     server = Server(args.max_age, args.fail_every)
     for worker in range(WORKERS):
         order = ["--group=ledger", "--order=key", "--block-retries"]
-        sizes = [f"--concurrency={KEYS}", f"--in-flight={IN_FLIGHT}"]
+        sizes = [f"--concurrency={KEYS}", *([f"--in-flight={args.in_flight}"] if args.in_flight else [])]
         post = f"--post=http://127.0.0.1:{server.server_port}/{worker}"
         subprocess.Popen([flota, "consume", TOPIC, *order, *sizes, post])
     threading.Thread(target=server.serve_forever).start()

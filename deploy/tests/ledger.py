@@ -120,7 +120,7 @@ class Ledger:
 
     def _wait(self, remaining: Callable[[], int], what: str) -> None:
         def is_done() -> bool:
-            time.sleep(0.5)
+            time.sleep(1)
             self._read()
             assert self._app.popen.poll() is None, f"the application has exited:\n{self._app.stderr()[-3000:]}"
             return not remaining()

@@ -11,7 +11,7 @@
 set -euo pipefail
 shopt -s inherit_errexit
 
-readonly SUITES=(rust node python e2e peers tls nats scale fleet crowd controls http bootstrap drain)
+readonly SUITES=(rust node python e2e peers tls nats scale fleet crowd controls http bootstrap drain order)
 # What can change a result. Pages and results may be edited and committed during a run.
 readonly SOURCES=(. ':!*.md' ':!docs' ':!benches/results')
 readonly BUSY_PERCENT=5
@@ -74,6 +74,7 @@ choose() {
     http) program+=(--flota "$FLOTA_BIN") full='--rounds 7' short='--rounds 1 --seconds 0.2' ;;
     bootstrap) program+=(--flota "$FLOTA_BIN") always='--rows join,follow-64,send' ;;
     drain) program=(python3 deploy/bench/drain.py) always='--runs 1' full='--sizes 30000 300000' short='--sizes 500 5000' ;;
+    order) program=(python3 deploy/bench/order.py) full='--runs 2' short='--runs 1' ;;
   esac
   [[ $mode != trial ]] || full=$short
   read -ra arguments <<<"$always $full"
@@ -102,8 +103,8 @@ build() {
       peers) need node npm; "${peers[@]}" -p flota-peers ;;
       nats) need nats-server; "${peers[@]}" -p flota-peer-nats ;;
       # Separately, so that the command gets the same features as in a release.
-      http | bootstrap | drain) cargo build --locked --release -p flota ;;&
-      drain) need python3 ;;
+      http | bootstrap | drain | order) cargo build --locked --release -p flota ;;&
+      drain | order) need python3 ;;
       node | python) sim/servers.sh "$target/servers" >/dev/null ;;&
       node)
         need node npm

@@ -1,4 +1,4 @@
-//! A comparison with its aim, as text or JSON. The Node, Python and drain benchmarks print the same JSON.
+//! A comparison with its aim, as text or JSON. The Node, Python, drain and order benchmarks print the same JSON.
 
 use serde::{Deserialize, Serialize};
 

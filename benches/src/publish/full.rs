@@ -19,7 +19,7 @@ pub(super) fn tables(saved: &Saved) -> Vec<(&'static str, String)> {
         ("sizes", sizes_table(saved)),
         ("nats", format!("{}{}", nats::HEADER, nats::lines(&saved["nats"].scores))),
     ];
-    let plain = ["tls", "rust", "node", "python", "fleet", "crowd", "controls", "http", "bootstrap", "drain"];
+    let plain = ["tls", "rust", "node", "python", "fleet", "crowd", "controls", "http", "bootstrap", "drain", "order"];
     tables.extend(plain.map(|suite| (suite, figures_table(&saved[suite].figures))));
     tables
 }

@@ -161,6 +161,7 @@ pub(super) fn tables(saved: &Saved) -> Outcome<Vec<(&'static str, String)>> {
         ("python", libraries(persistent("python").collect(), saved.versions("python", PYTHON_TOOLS)?)),
         ("fleets", comparisons(pick(saved, FLEETS)?)),
         ("changes", values(&[pick(saved, JOINS)?, saved["drain"].figures.clone()].concat())),
+        ("order", pauses(&saved["order"].figures)),
         ("workers", values(&pick(saved, WORKERS)?)),
         ("controls", comparisons(pick(saved, CONTROLS)?)),
         ("http", comparisons(pick(saved, HTTP)?)),
@@ -190,6 +191,14 @@ fn comparisons(figures: impl IntoIterator<Item = Figure>) -> String {
 
 fn values(figures: &[Figure]) -> String {
     table(["Measurement", ">Flota"], figures.iter().map(|figure| [split_title(figure).0.into(), value(figure)]))
+}
+
+/// The value is for the default `--in-flight`, and the baseline for a large one.
+fn pauses(figures: &[Figure]) -> String {
+    let line = |figure: &Figure| {
+        [split_title(figure).0.into(), format!("{:.1} s", figure.value), format!("{:.1} s", figure.baseline)]
+    };
+    table(["Longest time", ">Default", ">`--in-flight 1024`"], figures.iter().map(line))
 }
 
 /// The names of the measurement and of its baseline.

@@ -404,6 +404,7 @@ impl Lease {
     pub fn on_contact(&mut self, now: Mono, contact: Contact) {
         self.on_contact_lost(now);
         self.contact = Some(contact);
+        self.heard = now;
         self.due = now;
     }
 
@@ -533,9 +534,10 @@ impl Lease {
         }
     }
 
-    /// The time at which the member releases its share unless a read completes.
+    /// The time at which the member releases its share unless a read completes. An outage of the server does not count: after a
+    /// failover, the grace period would keep the released partitions unread for a whole TTL.
     fn deaf_at(&self) -> Option<Mono> {
-        let listens = self.mode == Mode::Run && self.holdings.kept().next().is_some();
+        let listens = self.mode == Mode::Run && self.contact.is_some() && self.holdings.kept().next().is_some();
         (listens && !self.mutant(Mutant::DeafStays)).then(|| self.heard + self.terms.deaf)
     }
 

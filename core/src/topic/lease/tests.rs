@@ -514,6 +514,16 @@ fn a_member_whose_reads_never_complete_leaves_the_group() {
 }
 
 #[test]
+fn a_member_keeps_its_partitions_through_an_outage_without_reads() {
+    let mut lease = holding(&[(0, 9)]);
+    lease.terms.deaf = Duration::from_secs(6);
+    lease.on_contact_lost(at(1_000));
+    lease.on_contact(at(10_000), contact("promoted"));
+    let said = tick(&mut lease, at(10_500));
+    assert_eq!((said.mode, said.held, lease.take_changes()), ("run", vec![(0, 9)], vec![]));
+}
+
+#[test]
 fn a_member_with_nothing_to_read_stays_in_the_group() {
     let mut lease = holding(&[(0, 9)]);
     lease.terms.deaf = Duration::from_secs(6);

@@ -260,8 +260,8 @@ pub enum Placement {
     /// Messages wait for [`Timing::rehome_after`], then the key moves to another broker. It moves back once its broker
     /// has been available for the same time.
     ///
-    /// A key keeps its order while the fleet is stable. After a move, messages left on the old broker may be handled
-    /// after those on the new one.
+    /// An ordered group keeps a key's order when brokers join or are drained. After the move away from an unavailable broker,
+    /// the messages left there may be handled after newer ones, and the producer warns `order_at_risk`.
     #[default]
     Rehome,
     /// A key never moves, so it always keeps its order. Each message waits for the key's broker until its send times

@@ -93,6 +93,12 @@ impl Diagnostic {
         Self::info(code, message).with_level(Level::Warn)
     }
 
+    /// The warning that messages of one key may be handled out of order.
+    pub(crate) fn order_at_risk(message: impl AsRef<str>) -> Self {
+        Self::warning("order_at_risk", message)
+            .with_remedy("check the keys of that time if your handlers depend on their order")
+    }
+
     pub(crate) fn error(code: &'static str, message: impl AsRef<str>) -> Self {
         Self::info(code, message).with_level(Level::Error)
     }

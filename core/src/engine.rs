@@ -223,7 +223,7 @@ impl Engine {
                 links: Links::new(seed, client_name(service, who.0).into(), now.mono)
                     .in_namespace(namespace)
                     .accepting_replicas(accepts_replicas),
-                placement: Placement::default(),
+                placement: Placement::new(&config, now.mono),
                 departures: Departures::default(),
                 draining: Draining::default(),
                 duplicates: Duplicates::new(client_name(service, who.0).into()),

@@ -300,6 +300,23 @@ mutants! {
     PayloadPagesDropped, "payload-pages-dropped", "a read with separate payloads delivers only its first page";
     ConnectingUnasked, "connecting-unasked", "a new consumer looks for duplicates only on the brokers that were ready first";
     RecordAlwaysByDigest, "record-always-by-digest", "a final record goes by digest to a server that keeps losing its scripts";
+    SwitchOnDiscovery, "switch-on-discovery", "a producer gives a new broker its keys as soon as it finds it";
+    SwitchWithoutPause, "switch-without-pause", "moving keys use their old broker until the very moment of the switch";
+    KeysBeforeDiscovery, "keys-before-discovery", "a new producer sends keys before it has heard every broker";
+    GateSkipped, "gate-skipped", "an ordered group reads a new broker at once";
+    GateOpensEarly, "gate-opens-early", "an ordered group reads a new broker once the older ones answer";
+    GateTrustsFirstBroker, "gate-trusts-first-broker", "a new ordered consumer reads a broker before it has heard the older ones";
+    GateNeverOpens, "gate-never-opens", "an ordered group waits without a bound for a blocked older broker";
+    GateOpensSilently, "gate-opens-silently", "an ordered group stops waiting for an older broker without a report";
+    NarrowReadHoardsCredit, "narrow-read-hoards-credit", "a reader of few streams takes the credit that another is waiting for";
+    CatchUpHoardsCredit, "catch-up-hoards-credit", "a moved backlog is read to its end before any other partition";
+    OnlySourceHeld, "only-source-held", "a drain holds an ordered group only on the draining broker";
+    SourceNotHeld, "source-not-held", "a drain moves an ordered backlog while a consumer still owns its partition";
+    BacklogsUnmerged, "backlogs-unmerged", "a drain leaves a moved backlog behind the whole backlog of its target";
+    HoldKept, "hold-kept", "a drain does not release the groups that it has held";
+    ReorderingForgotten, "reordering-forgotten", "a repeated drain does not restore the order of what was moved earlier";
+    BacklogSkipsHome, "backlog-skips-home", "a drain moves a backlog to a key's latest broker, past one that has newer messages";
+    OvertakingUnreported, "overtaking-unreported", "a drain does not report that a group has read newer messages elsewhere";
 }
 
 /// A part of Flota whose mutants need their own kind of simulation.

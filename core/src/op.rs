@@ -426,8 +426,8 @@ pub enum Mode {
 
 /// Which messages are handled serially, in the order in which they were stored.
 ///
-/// The order holds for the messages of one broker while one consumer owns the partition. A new owner first handles the
-/// previous owner's unfinished messages, oldest first.
+/// A partition's new owner first handles the previous owner's unfinished messages, oldest first. A partition on a new broker is
+/// read only after the earlier messages of that partition on the older brokers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
     /// No ordering: messages are handled concurrently, up to the consumer's capacity.

@@ -2,6 +2,7 @@
 
 mod agenda;
 mod balancer;
+mod birth;
 mod credit;
 mod identity;
 mod ignored;
@@ -21,6 +22,9 @@ mod window;
 
 pub(crate) use agenda::Agenda;
 pub(crate) use balancer::Balancer;
+#[cfg(feature = "std")]
+pub(crate) use birth::TOGETHER_MS;
+pub(crate) use birth::{Birth, DISCOVERY, instant, millis};
 pub(crate) use credit::Credit;
 pub(crate) use identity::{Identity, StoreMatch};
 pub(crate) use ignored::Ignored;

@@ -6,6 +6,7 @@ pub(crate) mod expires;
 pub mod lease;
 pub(crate) mod partitions;
 #[cfg(feature = "std")]
+pub(crate) mod progress;
 pub(crate) mod record;
 pub(crate) mod registry;
 pub(crate) mod retention;

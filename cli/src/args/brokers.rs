@@ -216,7 +216,7 @@ pub(crate) struct DrainArgs {
     #[arg(value_name = "BROKER", value_parser = broker)]
     pub(crate) address: Endpoint,
     /// Move messages that will not be consumed soon to other brokers: backlogs without consumers, retries and scheduled
-    /// messages that are not yet due, and dead letters
+    /// messages that are not yet due, and dead letters; also move the backlog of ordered groups, to keep its order
     #[arg(long = "move")]
     pub(crate) moves: bool,
     /// Treat every list under PREFIX as a list queue; may be repeated. Queues that hold the usual message envelopes are

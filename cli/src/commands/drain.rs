@@ -61,7 +61,8 @@ pub(crate) async fn run(args: &DrainArgs) -> Outcome {
             fleet.client.close(CLOSE).await?;
             return print_preview(args, &preview, &admin.take_coverage()).map(|()| End::Done);
         }
-        let drain = admin.drain(address).await.map_err(fail)?;
+        let drain =
+            if args.moves { admin.drain_to_move(address).await } else { admin.drain(address).await }.map_err(fail)?;
         let drain = args.prefixes.iter().fold(drain, Drain::with_prefix);
         let outcome = wait(args, &admin, &drain, fleet.client.namespace()).await;
         fleet.client.close(CLOSE).await?;
@@ -143,7 +144,7 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
         match event {
             "empty" => return finished(args, drain, &now, moved, namespace),
             "stuck" => return Err(stuck(args, &drain.address(), &now, is_capped)),
-            _ if step == 0 => tokio::time::sleep(pause(&now, took)).await,
+            _ if step == 0 => drain.pause(pause(&now, took)).await,
             _ => {}
         }
     }
@@ -163,7 +164,7 @@ async fn patiently<T, F: Future<Output = Result<T, Error>>>(drain: &Drain, step:
                     tracing::warn!(code = "drain_retrying", "{error}; waiting for up to {PATIENCE:?}");
                     Instant::now()
                 });
-                tokio::time::sleep(CHECK_INTERVAL).await;
+                drain.pause(CHECK_INTERVAL).await;
             }
             result => return result,
         }

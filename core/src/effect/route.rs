@@ -186,6 +186,10 @@ pub(crate) enum TopicTag {
     Unowned(u16),
     /// `HGET` of the time at which an exclusive consumer of the group last renewed its lease.
     LeaseClock,
+    /// Reads or records which partitions an ordered group has opened.
+    Gate,
+    /// Asks an older store how far an ordered group has come there.
+    Progress,
     /// `TYPE` on this stream.
     Type(u16),
     /// Trims this stream.

@@ -2,6 +2,7 @@
 
 use super::Engine;
 use crate::config::Placement;
+use crate::diagnostic::Diagnostic;
 use crate::effect::Route;
 use crate::id::{BrokerId, OpId};
 use crate::machine::placement::KeyChanges;
@@ -125,6 +126,12 @@ impl Engine {
                 let warning = Warning::KeysMoved { broker, moved, keys, messages };
                 self.out.push_back(Output::Event(Event::Warning(warning.into())));
             }
+        }
+        if let Some((broker, how)) = placement.unplanned_move(news, &self.config, self.now.mono) {
+            let address = self.brokers.fleet.address(broker).cloned();
+            let message =
+                alloc::format!("keys have moved {how}, so ordered groups may handle their newer messages first");
+            self.lend_placement().1.report(Diagnostic::order_at_risk(message).with_broker(address));
         }
     }
 }

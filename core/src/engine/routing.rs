@@ -268,7 +268,7 @@ impl Engine {
         self.route();
         let (placement, mut cx) = self.lend_placement();
         placement.on_address(broker, &at.to_string(), identity.store_id(), &mut cx);
-        placement.on_ready(broker, identity.store_id(), &mut cx);
+        placement.on_ready(broker, identity.store_id(), facts.clock_offset_ms, &mut cx);
         self.tell_why_no_sends(broker);
         let (producer, mut cx) = self.lend_producer();
         producer.on_ready(broker, at.clone(), facts.clock_offset_ms, &mut cx);

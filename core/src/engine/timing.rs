@@ -37,8 +37,8 @@ impl Engine {
                 placement.on_memory_timer(broker, &mut cx);
             }
             Timer::Home(broker) => {
-                let (placement, cx) = self.lend_placement();
-                placement.on_home_timer(broker, &cx);
+                let (placement, mut cx) = self.lend_placement();
+                placement.on_home_timer(broker, &mut cx);
             }
             Timer::Draining(broker) => {
                 let (draining, mut cx) = self.lend_draining();

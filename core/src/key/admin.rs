@@ -14,6 +14,16 @@ pub(crate) const TOPIC_STREAMS: &str = "stream:topic:*";
 /// A `SCAN` pattern for all [`once`](super::once) keys.
 pub(crate) const HANDLED: &str = "streaming:mq:once:*";
 
+/// The hash in which a drain notes its holds and unfinished reorderings, on its own broker.
+pub(crate) const DRAIN_NOTES: &str = "streaming:mq:drain-notes";
+/// The time until which drains have moved messages to this broker.
+pub(crate) const MOVED: &str = "streaming:mq:moved";
+
+/// The topic and the group of a [`lease_members`](super::lease_members) key.
+pub(crate) fn parse_lease_members(key: &str) -> Option<(&str, &str)> {
+    key.strip_prefix("streaming:mq:lease:")?.strip_suffix(":members")?.rsplit_once(':')
+}
+
 /// The keys that a group owns, given its topic's partitions. For a family with further variable parts, the item is a `SCAN`
 /// pattern, which contains `*`.
 pub(crate) fn of_group(topic: &str, group: &str, partitions: impl Iterator<Item = u32>) -> Vec<String> {

@@ -87,6 +87,8 @@ pub(super) const FAMILIES: &[(&str, Owner, Fate)] = &[
     // Each broker's own state.
     ("streaming:mq:store", Owner::Broker, Fate::Left),
     ("streaming:mq:draining", Owner::Broker, Fate::Left),
+    ("streaming:mq:drain-notes", Owner::Broker, Fate::Left),
+    ("streaming:mq:moved", Owner::Broker, Fate::Left),
     ("streaming:mq:roster", Owner::Broker, Fate::Left),
     ("streaming:mq:counted", Owner::Broker, Fate::Left),
     ("streaming:mq:overdraft", Owner::Broker, Fate::Left),

@@ -134,6 +134,7 @@ struct Consumer {
     dirty: flush::Dirty,
 
     queues: OrderingQueues,
+    gates: exclusive::Gates,
     running: Running,
     agenda: BTreeSet<(Mono, Task)>,
     stop: Option<Stop>,
@@ -414,6 +415,7 @@ impl Consumers {
         self.untried.remove(&broker);
         self.subs.remove_contact(broker);
         for (_, consumer) in self.subs.iter_mut() {
+            consumer.readers.index_of(broker).into_iter().for_each(|at| consumer.note_outage(at));
             if let Some(reader) = consumer.readers.on_mut(broker) {
                 reader.on_broker_unready(now);
             }
@@ -523,6 +525,7 @@ impl Consumers {
     pub(crate) fn on_claim_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
         let Some(consumer) = self.subs.get_mut(sub) else { return };
         consumer.scan_all(cx);
+        consumer.report_outages(cx);
         let (slot, period) = (consumer.timers.claim, consumer.spec.claim_period);
         let next = self.jittered(period);
         cx.timers.arm(slot, cx.now.mono + next);
@@ -555,7 +558,7 @@ impl Consumers {
                 if consumer.dirty.all {
                     consumer.merge_moved_readers(deliveries, cx.now.mono);
                 }
-                consumer.drive_leases(deliveries, cx);
+                consumer.drive_leases(!self.untried.is_empty(), deliveries, cx);
                 consumer.flush_dedupe(!self.untried.is_empty(), deliveries, cx);
                 consumer.flush(deliveries, cx);
                 consumer.outcomes.move_to(&mut self.outcomes);
@@ -630,6 +633,7 @@ impl Consumer {
             dirty: flush::Dirty::default(),
 
             queues: OrderingQueues::default(),
+            gates: exclusive::Gates::default(),
             running: Running::default(),
             agenda: BTreeSet::new(),
             stop: None,
@@ -649,7 +653,7 @@ impl Consumer {
     fn is_drained(&self, broker: BrokerId) -> bool {
         let Some(at) = self.readers.index_of(broker) else { return true };
         // A paused group does not read, so it cannot know that the broker is empty.
-        self.readers.get(at).is_none_or(|reader| reader.is_drained() && !self.paused)
+        self.readers.get(at).is_none_or(|reader| reader.is_drained() && !self.paused && !self.is_awaited(reader))
     }
 
     /// Sends a command on the broker's shared command connection.

@@ -466,7 +466,7 @@ impl Links {
             (State::Refusing, Some(conn)) => {
                 link.wait(Some(cx.now.mono + POLL), cx);
                 // Poll with a write, because a server that replies `NOREPLICAS` to writes still answers `PING`.
-                let probe = self.name_store();
+                let probe = Command::NameStore(self.random_store_id().into());
                 self.emit(conn, probe, Route::Own(Own::Poll), cx);
             }
             (State::Ready | State::Refusing, _) => link.wait(None, cx),
@@ -573,11 +573,10 @@ impl Links {
         }
     }
 
-    /// Builds the command that sets a random store id if the broker has none.
-    fn name_store(&mut self) -> Command {
+    fn random_store_id(&mut self) -> [u8; 16] {
         let mut store = [0; 16];
         self.rng.fill(&mut store);
-        Command::NameStore(store.into())
+        store
     }
 
     /// Returns a connection's client name.

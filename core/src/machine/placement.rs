@@ -9,14 +9,21 @@ mod homes;
 use self::homes::Homes;
 pub(crate) use self::homes::KeyChanges;
 use alloc::sync::Arc;
+use core::time::Duration;
 
 use crate::command::Command;
+use crate::config::Config;
 use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, Table};
 use crate::mutant::Mutant;
 use crate::router::Router;
-use crate::session::Balancer;
+use crate::session::{Balancer, Birth, DISCOVERY, millis};
+use crate::time::Mono;
 use crate::timers::TimerSlot;
+
+/// A broker that got a keyed message this long before it failed may still have had it. The time is shorter than that between a
+/// producer's last send to a draining broker and the end of the drain.
+const RECENT: Duration = Duration::from_secs(6);
 
 /// The brokers that can take messages, and the state that decides which they are.
 #[derive(Debug, Default)]
@@ -44,6 +51,8 @@ struct BrokerState {
     memory: Memory,
     /// The store id.
     store: Arc<str>,
+    /// When the last keyed message was placed on it.
+    keyed_at: Option<Mono>,
     timer: Option<TimerSlot>,
 }
 
@@ -73,6 +82,11 @@ impl BrokerState {
 }
 
 impl Placement {
+    pub(crate) fn new(config: &Config, now: Mono) -> Self {
+        let listens = config.discovery.is_some() && !config.is_mutant(Mutant::KeysBeforeDiscovery);
+        Self { homes: Homes::new(if listens { now + DISCOVERY } else { now }), ..Self::default() }
+    }
+
     /// Adds a member with its address.
     pub(crate) fn join(&mut self, broker: BrokerId, address: &str, cx: &Cx<'_>) {
         let store = "".into();
@@ -85,6 +99,7 @@ impl Placement {
             standby: false,
             memory: Memory::Enough,
             store,
+            keyed_at: None,
             timer: None,
         };
         self.brokers.insert(broker, state);
@@ -104,8 +119,8 @@ impl Placement {
     }
 
     /// Records that a broker is ready. `store` is its store id, which determines the keys that it owns.
-    pub(crate) fn on_ready(&mut self, broker: BrokerId, store: &str, cx: &mut Cx<'_>) {
-        self.homes.set_store_id(broker, store, cx);
+    pub(crate) fn on_ready(&mut self, broker: BrokerId, store: &str, clock_offset_ms: i64, cx: &mut Cx<'_>) {
+        self.homes.set_store_id(broker, store, Birth::of(store, clock_offset_ms, millis(cx.now.mono)), cx);
         self.change(broker, cx, |state| {
             state.ready = true;
             state.room = true;
@@ -189,7 +204,7 @@ impl Placement {
         }
     }
 
-    pub(crate) fn on_home_timer(&mut self, broker: BrokerId, cx: &Cx<'_>) {
+    pub(crate) fn on_home_timer(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.homes.on_timer(broker, cx);
     }
 
@@ -229,6 +244,33 @@ impl Placement {
             && (!changes.left.is_empty() || (self.homes.len() > changes.joined.len() && !changes.joined.is_empty()))
     }
 
+    /// A broker whose keys have moved in a way that ordered groups do not wait for, and how. Drains and timely joins are safe.
+    pub(crate) fn unplanned_move(
+        &self,
+        changes: &KeyChanges,
+        config: &Config,
+        now: Mono,
+    ) -> Option<(BrokerId, &'static str)> {
+        let recent = now - config.timing.rehome_after.saturating_add(RECENT);
+        let was_used = |state: &BrokerState, since: Mono| state.keyed_at.is_some_and(|at| at > since.max(recent));
+        let has_failed = |left: &&(BrokerId, u64)| {
+            let state = self.brokers.get(left.0).filter(|_| !self.homes.was_replaced(**left));
+            state.is_some_and(|state| !state.draining && was_used(state, recent))
+        };
+        let is_late = |joined: &&BrokerId| {
+            let deadline = changes.switched.iter().find(|(broker, _)| broker == *joined).map_or(recent, |(_, at)| *at);
+            self.brokers.iter().any(|(other, state)| other != **joined && was_used(state, deadline))
+        };
+        let left =
+            changes.left.iter().filter(has_failed).map(|(broker, _)| (*broker, "away from this unavailable broker"));
+        let joined = changes
+            .joined
+            .iter()
+            .filter(is_late)
+            .map(|broker| (*broker, "to this broker, which was unavailable or found late"));
+        left.chain(joined).find(|(broker, _)| !changes.handed_over.contains(broker))
+    }
+
     /// Whether `broker` is the key's home, available or not.
     pub(crate) fn is_home(&self, key: u64, broker: BrokerId) -> bool {
         self.homes.home(key) == Some(broker)
@@ -247,7 +289,9 @@ impl Placement {
                 self.brokers.iter().for_each(|(broker, _)| self.schedule_memory_probe(broker, cx));
             }
             balancer.update_threshold(self.router.ready());
-            return self.homes.pick(key);
+            let home = self.homes.pick(key)?;
+            self.brokers.get_mut(home).into_iter().for_each(|state| state.keyed_at = Some(cx.now.mono));
+            return Some(home);
         }
         let broker =
             if cx.mutant(Mutant::UnkeyedByHash) { self.homes.pick(0) } else { balancer.pick(self.router.ready(), cx) }?;

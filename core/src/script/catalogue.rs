@@ -80,12 +80,15 @@ catalogue! {
         Turn: "turn" uses turn_record;
         // If `NOSCRIPT` reorders two heartbeats, that costs at most a full scan.
         ListHeartbeat: "list_heartbeat";
+        // Polled while an ordered group waits for older stores.
+        Progress: "progress" uses namespace, clock;
     }
     // The other scripts of the engine. Those of the handshake, and the cursor of list recovery, must not be reordered.
     #[cfg(true)]
     "scripts" by EVAL {
         CallCensus: "call_census";
         CheckScripts: "check_scripts";
+        Gate: "gate";
         ListCursor: "list_cursor";
         Listings: "listings";
         Payloads: "payloads" uses payload;
@@ -129,12 +132,15 @@ catalogue! {
         Failures: "failures" uses clock;
         HandledGet: "handled_get";
         HandledPut: "handled_put";
+        Hold: "hold";
         JobsPage: "jobs_page" uses padded, payload;
         Lag: "lag";
         LastBefore: "last_before" uses clock;
         Mark: "mark";
         MarkAgain: "mark_again";
+        MarkMoved: "mark_moved";
         MarkShutdown: "mark_shutdown";
+        NoteOrder: "note_order";
         Oldest: "oldest" uses clock;
         Page: "page" uses payload;
         ProbeQueues: "probe_queues";

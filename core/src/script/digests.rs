@@ -32,15 +32,17 @@ pub(super) const DIGESTS: &[&str] = &[
     "acfff414f7cb8c9b7973b90abe7c436d22683fc4", // Start
     "5676994c293ad0058782b202f44a10b567a08828", // Tail
     "e2f04105cbee56f2974f397d87a5e39443492ef2", // Take
-    "5efbde9c3f44355041ebe09b1b391a2e1ae596fb", // Tick
+    "79da87f77ec880f6822d03b3cf4d4f3aec852ee3", // Tick
     "030a26814e2d8d1af3c81ae272cd57436415b4d1", // Trim
     "7eb5a3710af8d4fc31f5419e35e5f0d83a909666", // Waits
     "0f07cc1c7401b98f91eb41ccec0e134530401d35", // FreeHandled
     "66e86879e7b9957903c3788c803f362f3231f179", // TakeTurns
     "f569e5ec9fa3667fdac41e64ef2d7d18bd1c2fad", // Turn
     "6a95d4b8549322ba876f3c5ed18208d00b9c7548", // ListHeartbeat
+    "85b9157cf194527d9ff2b6f3cefb4794731772c0", // Progress
     "7a42e89ebac209cc71b12894aa7a351725172a91", // CallCensus
-    "dde236d86a8c69e7d6c425b1d1231c8be9ac81b8", // CheckScripts
+    "ea4f56943d6aab46f37485f3787aa1984f01f03a", // CheckScripts
+    "4009a45829a7d9aaa8e27871166b81d4e0e91f1a", // Gate
     "0bbd18a4b4e994a8dc7ca9f8211fb8cfff172b8c", // ListCursor
     "c0c181a28fcdbce9191a62b8a2902315a4f905ee", // Listings
     "1292acc753d7c54d57801c628187cd66d9906851", // Payloads
@@ -72,12 +74,15 @@ pub(super) const DIGESTS: &[&str] = &[
     "55e424e9cccb350acb70c6f88a617c39b36885a2", // Failures
     "d8457482233fb4c7702c4c1dedfb0a5dc5000c15", // HandledGet
     "c1eb5addba9fcf8bfa2894200d322a071247e80d", // HandledPut
+    "472d724091ff079bfff15d9a57f62973392da63b", // Hold
     "53e476548e915d3776eef3276a82df517a574a4d", // JobsPage
     "439fdb489fe4a53a471efeb1c1e99fefc88c8035", // Lag
     "ccda9bd2f542f72bc4e8bfc1efe1ac628256f6ae", // LastBefore
     "6ee3e171b1fdbd789c41d0d1478cafd956adf596", // Mark
     "999c3ba534fc1958ea99528c57753c3d46467f3d", // MarkAgain
+    "2e50b9e326bdcbb9dc5fa41234874437343f863e", // MarkMoved
     "8f1a9de75dc5a5a2392738a21bb171ae6427f513", // MarkShutdown
+    "35b2113d08137581d572fca8576e4270169c1dd0", // NoteOrder
     "18a89644fe7c615c6073047a238023e23c8826ee", // Oldest
     "4c5986e403208da100cfa2046efe50dd41cd3a2a", // Page
     "db67a53429d19dcf59d0926ea21305b4bcd886a1", // ProbeQueues

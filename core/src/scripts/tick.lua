@@ -54,8 +54,10 @@ if mode == 'run' and gen > 0 and gen == n(ARGV[5]) and not changed and grace == 
 end
 
 -- who is there, and who is in line
+local note                                           -- a drain's placeholders take the whole share
 for _, m in ipairs(late) do
   if m ~= me then
+    if string.find(m, '^@hold .* 1$') then note = 'lapsed' end
     redis.call('ZREM', KEYS[3], m); redis.call('HDEL', KEYS[1], 'seq ' .. m)
     if redis.call('ZREM', KEYS[4], m) == 1 then changed = true end
   end
@@ -118,7 +120,9 @@ if grace > 0 then q = math.max(q, mine) end           -- nobody could be given w
 if changed then gen = math.max(gen + 1, us) end     -- never one that somebody remembers from before a flush
 redis.call('HSET', KEYS[1], 'gen', s(gen), 'fence', s(fence), 'clock', s(now), 'run', run, 'grace', s(grace),
   'floor', s(floor), 'parts', s(P), 'owned', redis.call('HLEN', KEYS[2]), 'seq ' .. me, ARGV[12])
+if ARGV[14 + 2 * nh] then redis.call('HSET', KEYS[1], 'unordered', 1) else redis.call('HDEL', KEYS[1], 'unordered') end
+if r and q == 0 and redis.call('ZCOUNT', KEYS[4], -1, -1) > 0 then note = note or 'held' end
 for i = 1, 4 do redis.call('PEXPIRE', KEYS[i], KEEP) end
 local list = {}
 for p in pairs(held) do list[#list + 1] = p; list[#list + 1] = s(own[p][1]) end
-return { 'full', s(now), mode == 'run' and more == 0 and not next(removed) and s(gen) or '0', s(fence), P, q, M, s(grace > 0 and grace - now or 0), more, list }
+return { 'full', s(now), mode == 'run' and more == 0 and not next(removed) and s(gen) or '0', s(fence), P, q, M, s(grace > 0 and grace - now or 0), more, list, note }

@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 use core::time::Duration;
 
-use super::{Identity, Outage};
+use super::{Identity, Outage, millis};
 use crate::config::Endpoint;
 use crate::effect::Client;
 use crate::time::Mono;
@@ -218,8 +218,4 @@ impl Session {
     pub(crate) fn server_ms(&self, at: Mono) -> i64 {
         self.contact.clock_offset_ms.saturating_add(millis(at))
     }
-}
-
-fn millis(at: Mono) -> i64 {
-    i64::try_from(at.0 / 1_000).unwrap_or(i64::MAX)
 }

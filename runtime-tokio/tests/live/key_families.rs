@@ -23,6 +23,8 @@ const RARE: &[&str] = &[
     "streaming:mq:list:imq:q:worker:1",
     "streaming:mq:list:imq:q:sweep",
     "streaming:mq:draining",
+    "streaming:mq:drain-notes",
+    "streaming:mq:moved",
     "streaming:mq:roster",
     "streaming:mq:counted",
     "streaming:mq:overdraft",

@@ -194,7 +194,10 @@ impl Shutdown {
         let (reason, are_peers_silent) = (host.explain(&drain).or_else(|| is_late.then(late)), peers.are_silent());
         let verdict = drain.finish(&mut host).await;
         if is_late && !drain.is_ordered() {
-            tracing::warn!("the drain ran out of time, so some moved messages may follow newer ones of their keys");
+            tracing::warn!(
+                code = "order_at_risk",
+                "the drain ran out of time, so some moved messages may follow newer ones of their keys"
+            );
         }
         let doubt = match verdict {
             Verdict::Keep(doubt) => Some(doubt),

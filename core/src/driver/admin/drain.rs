@@ -13,9 +13,12 @@ mod backlog;
 pub(super) mod container;
 mod courier;
 mod fit;
+mod hold;
 mod inventory;
 mod item;
+mod joins;
 mod moving;
+mod notes;
 pub mod on_stop;
 mod order;
 mod preview;
@@ -32,11 +35,13 @@ mod walk;
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::sync::atomic::{AtomicBool, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;
 
 pub use self::fit::Fit;
+use self::hold::{Holds, attend};
 use self::inventory::{Inventory, Topic};
 use self::order::Unordered;
 pub use self::preview::DrainPreview;
@@ -61,6 +66,8 @@ use crate::sync::Mutex;
 /// registration at least every 12 s and wait 5 s for a reply. The connections of producers that take longer are
 /// closed.
 const HEARD: Duration = Duration::from_secs(20);
+/// How long `flota drain --move` waits for consumers to notice a hold, before it marks the broker.
+const HOLD_NOTICE: Duration = Duration::from_secs(30);
 /// A consumer that has been idle for this long is assumed to be dead.
 const SILENT_MS: u32 = 30_000;
 /// A drain waits only for messages that are due within this time.
@@ -78,7 +85,7 @@ const SOON_MS: u64 = 60_000;
 /// counted. Consumers count as absent after 30 s, and a drain waits only for messages that are due within a minute.
 ///
 /// - A backlog is stored once if every group needs it. It is copied for each group if some groups have handled it, if
-///   its messages have keys and a group is running, or if the topic has a length limit.
+///   its messages have keys and a group is running without being held, or if the topic has a length limit.
 /// - Messages without a key go to the target with the most free memory, or to each in turn if one has no `maxmemory` or refuses
 ///   `INFO`. Messages fill a target up to 80% of `maxmemory`, and job records and topics with few messages up to 90%.
 ///   Deduplication records may reach 95%, because consumers look for each on only two brokers.
@@ -98,10 +105,22 @@ const SOON_MS: u64 = 60_000;
 ///
 /// # The order of keys
 ///
-/// A key keeps its order for groups that are paused, absent or not yet created. Its messages go to the broker that
-/// producers now use for it. Sends with a key pause for `Timing::rehome_after` when their producer notices the drain.
+/// A key's messages go to the broker that producers have used for it next. Sends with a key pause for `Timing::rehome_after`
+/// when their producer notices the drain.
 ///
-/// - If that broker is full, or is unavailable when the drain starts, for more than 15 s or during
+/// From the first move on, the drain *holds* each ordered group that has a message older than a second on the broker: the
+/// group's consumers stop reading the other brokers. Once producers have stopped sending here, the drain takes the group's
+/// partitions on this broker too, moves the backlog, and releases the group. A backlog that is stored once is merged by age
+/// with the target's, for up to 200,000 messages in a drain. Holds are renewed only during the calls of this type, so make
+/// one at least every second, from right after [`Admin::drain`]. A hold expires 60 s after the last call. A new `Drain`
+/// takes over the holds and the unfinished work of an interrupted one.
+///
+/// The drain reports `order_at_risk` if a group was not held in time, if its backlog could not be moved for 60 s, and in these
+/// cases:
+///
+/// - The backlog must be copied for one group, while another drain holds that group, or while the group has yet to handle the
+///   messages from before this broker joined. The group reads such copies before all other messages.
+/// - If the key's broker is full, or is unavailable when the drain starts, for more than 15 s or during
 ///   [`move_all`](Self::move_all), the next one is used. The key's older and newer messages can then end up on
 ///   different brokers.
 /// - If a target fails partway through a key, the other topics are still moved. Restore it before starting a new drain,
@@ -150,6 +169,9 @@ pub struct Drain {
     walks: Walks,
     history: Mutex<History>,
     unordered: Mutex<Unordered>,
+    holds: Mutex<Holds>,
+    /// Counts each message as it is moved, because a move can be interrupted.
+    moved: Arc<AtomicU64>,
     unrecognized: Mutex<Vec<String>>,
     namespaces: Mutex<Vec<String>>,
     /// The warnings reported so far.
@@ -239,9 +261,27 @@ impl Admin {
     /// [`Error::NoSuchBroker`] if the broker is unknown or not ready, [`Error::LastBroker`] if no other broker can take
     /// its messages, and when it does not respond.
     pub async fn drain(&self, broker: &Endpoint) -> Result<Drain, Error> {
+        self.begin_drain(broker, false).await
+    }
+
+    /// Like [`drain`](Self::drain), for a caller that will move messages: it holds the ordered groups before it marks the broker.
+    /// `flota drain` and the simulator share it. It is not a stable API.
+    ///
+    /// # Errors
+    ///
+    /// As for `drain`.
+    #[doc(hidden)]
+    pub async fn drain_to_move(&self, broker: &Endpoint) -> Result<Drain, Error> {
+        self.begin_drain(broker, true).await
+    }
+
+    async fn begin_drain(&self, broker: &Endpoint, moves: bool) -> Result<Drain, Error> {
         let drain = Drain::new(self, broker);
         let source = drain.source().await?;
         Targets::find(&drain, &source).await?;
+        if moves {
+            drain.hold_before_mark(&source, HOLD_NOTICE).await?;
+        }
         let mark = Lua::Mark.call(&[key::DRAINING.into()], []);
         // Another operator may have started draining the last other broker at the same moment.
         if source.read(mark, parse::number).await? == 1
@@ -262,8 +302,11 @@ impl Admin {
     ///
     /// [`Error::NoSuchBroker`] if the broker is unknown or not ready, and when it does not respond.
     pub async fn cancel_drain(&self, broker: &Endpoint) -> Result<bool, Error> {
-        let source = Drain::new(self, broker).source().await?;
+        let drain = Drain::new(self, broker);
+        let source = drain.source().await?;
         let deleted = source.read(words(["DEL", key::DRAINING]), parse::number).await?;
+        // A hold that stays expires by itself.
+        drop(drain.release_holds("the drain was cancelled").await);
         drop(self.set_drained(&source, false).await);
         if deleted > 0 {
             self.list_as_drained(&source.info.address, false).await;
@@ -298,6 +341,8 @@ impl Drain {
             walks: Walks::new(),
             history: Mutex::new(History::default()),
             unordered: Mutex::new(Unordered::default()),
+            holds: Mutex::new(Holds::default()),
+            moved: Arc::default(),
             unrecognized: Mutex::new(Vec::new()),
             namespaces: Mutex::new(Vec::new()),
             warned: Mutex::new(BTreeSet::new()),
@@ -343,6 +388,10 @@ impl Drain {
     /// [`Error::NotDraining`] if the drain was cancelled or the broker lost its data, and when the broker is
     /// unavailable.
     pub async fn look(&self) -> Result<Drained, Error> {
+        attend(&[self], self.count()).await
+    }
+
+    async fn count(&self) -> Result<Drained, Error> {
         let mut now = self.look_once().await?;
         if now.is_empty() {
             self.disconnect_stragglers().await?;
@@ -365,7 +414,7 @@ impl Drain {
     ///
     /// [`Error::LastBroker`] if there is no other broker, and when all are full or one does not respond. It is safe to repeat.
     pub async fn copy_topic_settings(&self) -> Result<(), Error> {
-        self.copy_settings(Some(&Copied::default())).await.map(drop)
+        attend(&[self], self.copy_settings(Some(&Copied::default()))).await.map(drop)
     }
 
     /// Like [`look`](Self::look), but an empty result also means that the settings have been copied, so that the disk may be

@@ -292,7 +292,8 @@ impl Group {
     /// Handles the messages of each key, or of each partition, one at a time in the order in which they were stored.
     /// Default: [`Order::None`]. Any other value makes partitions [exclusive](Self::partitioned).
     ///
-    /// Order holds within one broker. While the fleet is stable, all messages of a key are stored on the same broker.
+    /// A key keeps its order when brokers join or are drained, and the group waits for its older messages then. If a broker is
+    /// unavailable for longer than `Timing::rehome_after`, its keys move, and the client warns `order_at_risk`.
     /// By default, later messages overtake one that is retried; see [`on_retry`](Self::on_retry).
     pub fn order(self, order: Order) -> Self {
         let group = if order == Order::None { self } else { self.partitioned() };

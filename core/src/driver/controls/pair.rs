@@ -19,10 +19,8 @@ use crate::engine::Engine;
 use crate::id::BrokerId;
 use crate::mutant::Mutant;
 use crate::name::{fnv1a, weigh};
+pub(in crate::driver) use crate::session::DISCOVERY;
 use crate::time::Mono;
-
-/// How long a new client needs to hear every broker, at the default announcement interval of one second.
-pub(in crate::driver) const DISCOVERY: Duration = Duration::from_millis(1_200);
 
 /// How long a store that has become unavailable still counts as a record broker, while others are ready.
 const MISSED: Duration = Duration::from_secs(15);

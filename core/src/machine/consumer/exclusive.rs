@@ -9,6 +9,8 @@
 //! entries afterwards. The new owner's next claim scan finds and claims them, late.
 
 mod catch_up;
+mod gate;
+mod gates;
 mod partitions;
 
 use alloc::collections::BTreeMap;
@@ -16,6 +18,8 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use self::catch_up::CatchUp;
+use self::gate::Gate;
+pub(super) use self::gates::Gates;
 use super::reader::Reader;
 use super::streams::{is_retry_stream, partition_of};
 use super::{Consumer, Deliveries, Task};
@@ -23,7 +27,7 @@ use crate::command::Arg;
 use crate::config::{LEAST_LEASE, LONGEST_LEASE};
 use crate::effect::{Cx, TopicTag};
 use crate::mutant::Mutant;
-use crate::op::Mode;
+use crate::op::{Mode, Order};
 use crate::output::{Event, Warning};
 use crate::reply::Reply;
 use crate::time::Mono;
@@ -74,6 +78,8 @@ struct Partition {
     draining: bool,
     /// The server fenced a command for the partition. The next tick shows whether this member still owns it.
     disputed: bool,
+    /// Present while older stores may have earlier messages of the partition's keys. The takeover waits for it.
+    gate: Option<Gate>,
 }
 
 /// Whether this member owns a stream's partition.
@@ -328,8 +334,8 @@ impl Consumer {
         }
     }
 
-    /// Polls each lease that was woken or whose time has come.
-    pub(super) fn drive_leases(&mut self, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
+    /// Polls each lease that was woken or whose time has come. `is_connecting` says that a broker has not been tried yet.
+    pub(super) fn drive_leases(&mut self, is_connecting: bool, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         if !self.is_exclusive() {
             return;
         }
@@ -351,6 +357,7 @@ impl Consumer {
                 self.drive_lease(at, deliveries, cx);
             }
         }
+        self.drive_gates(is_connecting, deliveries, cx);
     }
 
     /// Gives up expired leases. This runs before any reply or verdict is processed, because a process that was
@@ -381,8 +388,10 @@ impl Consumer {
             let changes = leases.lease.take_changes();
             let is_idle = want.is_none() && changes.is_empty();
             match want {
-                Some(Want::Tick(eval)) => {
+                Some(Want::Tick(mut eval)) => {
                     leases.unanswered += 1;
+                    // A drain need not hold such a group.
+                    eval.args.extend((self.spec.order == Order::None).then_some(Arg::Word("unordered")));
                     self.command(at, eval.into_command(), TopicTag::Tick, cx);
                 }
                 // With `patience: None`, the lease never asks to hang up.
@@ -440,6 +449,7 @@ impl Consumer {
             let warning = Warning::Refused { broker, what: "sharing partitions (EVAL)", error };
             cx.event(Event::Warning(warning.into()));
         }
+        self.report_hold(at, reply, cx);
     }
 
     pub(super) fn on_tick_orphan(&mut self, at: u32, now: Mono) {

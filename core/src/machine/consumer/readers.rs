@@ -141,6 +141,7 @@ impl Consumer {
             cx.effect(Effect::CloseReader { sub: self.id, broker: before });
         }
         self.readers.by_broker.insert(broker, at);
+        self.gates.on_broker_ready(at);
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.broker = Some(broker);
         let has_missed_renewal = cx.now.mono.since(reader.session.down_since()) >= self.spec.claim_idle / 3;

@@ -54,6 +54,8 @@ impl Consumer {
             TopicTag::DeadLetter => self.on_dead_lettered(at, reply, cx),
             TopicTag::Release => self.on_released(at, reply, cx),
             TopicTag::Tick => self.on_tick(at, reply, cx),
+            TopicTag::Gate => self.on_gate(at, reply, cx.now.mono),
+            TopicTag::Progress => self.on_progress(at, reply),
             TopicTag::Kill => self.on_killed(at, matches!(reply, Reply::Int(_)), cx),
             TopicTag::Leave => self.on_left(at, cx),
             TopicTag::Reap | TopicTag::Enlist | TopicTag::CountDelivery | TopicTag::Dedupe(_) => {}
@@ -103,7 +105,9 @@ impl Consumer {
                 self.readers.get_mut(at).into_iter().for_each(|reader| reader.crowd.on_check_ended())
             }
             TopicTag::Kill => self.on_killed(at, false, cx),
+            TopicTag::Progress => self.gates.on_orphan(at),
             TopicTag::Reap
+            | TopicTag::Gate
             | TopicTag::Unowned(_)
             | TopicTag::LeaseClock
             | TopicTag::Clock

@@ -146,10 +146,11 @@ impl Links {
         self.emit(id, Command::ClientId, Route::Own(Own::ClientId), cx);
         self.emit(id, Command::Info, Route::Own(Own::Info), cx);
         if role == Role::Command {
-            let name_store = self.name_store();
-            self.emit(id, name_store, Route::Own(Own::NameStore), cx);
+            let random = self.random_store_id();
+            self.emit(id, capability::check(&random), Route::Own(Own::Capability), cx);
+            // This names the store if scripts are forbidden, and its refusal shows why a server accepts no writes.
+            self.emit(id, Command::NameStore(random.into()), Route::Own(Own::NameStore), cx);
             self.emit(id, Command::ReadStore, Route::Own(Own::Store), cx);
-            self.emit(id, capability::check(), Route::Own(Own::Capability), cx);
             // The replies arrive together, so a slow command after `TIME` would set the known clock back.
             self.emit(id, Command::Time, Route::Own(Own::Time), cx);
             self.emit(id, Command::Ping, Route::Own(Own::Ping), cx);
@@ -188,7 +189,7 @@ impl Links {
         // Where `INFO` is forbidden, this is the only sign of a replica.
         facts.replica |= matches!(refusal, Some(ErrorClass::ReadOnly | ErrorClass::MasterDown));
         facts.lacks_replicas = refusal == Some(ErrorClass::NoReplicas);
-        facts.is_newly_named = matches!(reply, Reply::Status(_));
+        facts.is_newly_named |= matches!(reply, Reply::Status(_));
     }
 
     fn on_time(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {

@@ -7,8 +7,11 @@
 //! Moving a key risks reordering, and most outages are short. An unavailable broker therefore keeps its keys for
 //! [`Timing::rehome_after`](crate::config::Timing::rehome_after) (6 s by default), or longer if no other broker can
 //! take them. It gets them back once it has been available for the same time.
+//!
+//! A new store gets its keys at its [switch](Birth), which is the same moment in every producer.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::config::Placement;
 use crate::effect::{Cx, Timer};
@@ -16,6 +19,8 @@ use crate::id::{BrokerId, Table};
 use crate::mutant::Mutant;
 use crate::name::{fnv1a, weigh};
 use crate::router::Router;
+use crate::session::{Birth, instant, millis};
+use crate::time::Mono;
 use crate::timers::TimerSlot;
 
 /// The brokers that keys are spread over.
@@ -27,6 +32,8 @@ pub(super) struct Homes {
     /// How many brokers are in each state.
     counts: [u32; State::COUNT],
     changes: KeyChanges,
+    /// Until this time, a new client may not have heard every broker.
+    discovered_at: Mono,
 }
 
 #[derive(Debug)]
@@ -36,6 +43,7 @@ struct Home {
     seed: u64,
     /// The hash of the address at which it joined or was last ready.
     address: u64,
+    birth: Birth,
     timer: Option<TimerSlot>,
 }
 
@@ -44,6 +52,8 @@ struct Home {
 pub(crate) struct KeyChanges {
     /// Brokers that have gained or regained keys.
     pub(crate) joined: Vec<BrokerId>,
+    /// The new stores in `joined`, each with the time until which other stores could be used for its keys.
+    pub(crate) switched: Vec<(BrokerId, Mono)>,
     /// Brokers that have lost their keys, each with the seed that it had.
     pub(crate) left: Vec<(BrokerId, u64)>,
     /// The brokers in `joined` and `left` whose keys have stayed with their store, at another address.
@@ -60,8 +70,12 @@ enum State {
     Unknown,
     /// Ready during a cold start, while other members are still untried. Keyed messages wait until all have answered or
     /// failed, for at most `Timing::connect` (2 s by default). Otherwise the first broker to answer would get all keys,
-    /// and it would be a different one in each process.
+    /// and it would be a different one in each process. With discovery, they wait until all could be heard.
     First,
+    /// A new store before its switch. It owns no keys yet.
+    Joining,
+    /// A new store in the pause before its switch. It owns keys, whose messages wait.
+    Switching,
     /// Owns keys and accepts their messages.
     Open,
     /// Unavailable, but keeps its keys until `rehome_after` has passed.
@@ -78,17 +92,21 @@ impl State {
     const COUNT: usize = Self::Returning as usize + 1;
 
     fn has_keys(self) -> bool {
-        matches!(self, Self::Open | Self::Unavailable | Self::Overdue)
+        matches!(self, Self::Switching | Self::Open | Self::Unavailable | Self::Overdue)
     }
 }
 
 impl Homes {
+    pub(super) fn new(discovered_at: Mono) -> Self {
+        Self { discovered_at, ..Self::default() }
+    }
+
     /// Adds a member. Under strict placement it owns keys immediately, based on its address.
     pub(super) fn join(&mut self, broker: BrokerId, address: &str, cx: &Cx<'_>) {
         let strict = cx.config.placement == Placement::Strict;
         let state = if strict { State::Overdue } else { State::Untried };
         let address = fnv1a(address.as_bytes());
-        self.brokers.insert(broker, Home { state, seed: address, address, timer: None });
+        self.brokers.insert(broker, Home { state, seed: address, address, birth: Birth::UNKNOWN, timer: None });
         self.count(state, 1);
         if strict {
             self.owners.add(broker);
@@ -100,7 +118,7 @@ impl Homes {
     pub(super) fn on_address(&mut self, broker: BrokerId, address: &str, store: &str, cx: &mut Cx<'_>) {
         let Some(home) = self.brokers.get_mut(broker) else { return };
         let previous = core::mem::replace(&mut home.address, fnv1a(address.as_bytes()));
-        let seed = home.seed;
+        let (seed, birth) = (home.seed, home.birth);
         if home.state != State::Unavailable || home.address == previous || seed == fnv1a(store.as_bytes()) {
             return;
         }
@@ -110,7 +128,7 @@ impl Homes {
         let found = self.brokers.iter_mut().find(|(_, home)| home.state == State::Untried && home.address == previous);
         let Some((successor, home)) = found else { return };
         // The two swap states, so the counts stay correct and no key moves.
-        (home.state, home.seed) = (State::Unavailable, seed);
+        (home.state, home.seed, home.birth) = (State::Unavailable, seed, birth);
         let timer = *home.timer.get_or_insert_with(|| cx.timers.register(Timer::Home(successor)));
         cx.timers.arm(timer, deadline);
         cx.timers.disarm(slot);
@@ -122,16 +140,16 @@ impl Homes {
     }
 
     /// Seeds a broker's hash with its store id, so that a store owns the same keys at any address.
-    pub(super) fn set_store_id(&mut self, broker: BrokerId, store: &str, cx: &Cx<'_>) {
-        let Some(home) = self.brokers.get_mut(broker).filter(|_| cx.config.placement != Placement::Strict) else {
+    pub(super) fn set_store_id(&mut self, broker: BrokerId, store: &str, birth: Birth, cx: &Cx<'_>) {
+        let Some(home) = self.brokers.get(broker).filter(|_| cx.config.placement != Placement::Strict) else {
             return;
         };
-        let before = core::mem::replace(&mut home.seed, fnv1a(store.as_bytes()));
-        if home.seed != before && home.state.has_keys() {
-            self.changes.left.push((broker, before));
-            self.changes.joined.push(broker);
-            self.changes.opened = true;
+        let seed = fnv1a(store.as_bytes());
+        if home.seed != seed && !matches!(home.state, State::Untried | State::First) {
+            // Another store answers at the address, and joins like any new one.
+            self.enter(broker, State::Unknown);
         }
+        self.brokers.get_mut(broker).into_iter().for_each(|home| (home.seed, home.birth) = (seed, birth));
     }
 
     /// Records whether a broker can currently accept keyed messages.
@@ -143,19 +161,52 @@ impl Homes {
         let (state, after) = match (home.state, available) {
             (State::Untried | State::Unknown, true) => {
                 let others = self.count_in(State::Untried) - u32::from(home.state == State::Untried);
-                let is_first = others > 0 && self.owners.is_empty();
-                if is_first { (State::First, Some(cx.config.timing.connect)) } else { (State::Open, None) }
+                let listens = self.discovered_at.since(cx.now.mono);
+                if !self.owners.is_empty() || (others == 0 && listens.is_zero()) {
+                    self.admit(broker, cx);
+                    return self.propagate(cx);
+                }
+                (State::First, Some(if listens.is_zero() { cx.config.timing.connect } else { listens }))
             }
             (State::Unavailable | State::Overdue, true) => (State::Open, None),
             (State::Rehomed, true) if alone || self.predecessor(broker).is_some() => (State::Open, None),
             (State::Rehomed, true) => (State::Returning, Some(wait)),
-            (State::First, false) => (State::Unknown, None),
+            (State::First | State::Joining | State::Switching, false) => (State::Unknown, None),
             (State::Open, false) if strict => (State::Overdue, None),
             (State::Open, false) if cx.mutant(Mutant::KeysLeaveAtOnce) => (State::Overdue, None),
             (State::Open, false) => (State::Unavailable, Some(wait)),
             (State::Returning, false) => (State::Rehomed, None),
             _ => return,
         };
+        self.enter_for(broker, state, after, cx);
+        self.propagate(cx);
+    }
+
+    /// Gives a store that is new to this client its keys, or has it wait for its switch.
+    fn admit(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        let Some(&Home { birth, state: before, .. }) = self.brokers.get(broker) else { return };
+        let is_present = |home: &&Home| home.state.has_keys() || matches!(home.state, State::First | State::Joining);
+        let births = self.brokers.iter().map(|(_, home)| home).filter(is_present).map(|home| home.birth);
+        let (oldest, now_ms) = (births.fold(birth, Birth::min), millis(cx.now.mono));
+        let (pause_ms, switch_ms) = (birth.pause_ms(oldest), birth.switch_ms(oldest));
+        let pause_ms = if cx.mutant(Mutant::SwitchWithoutPause) { switch_ms } else { pause_ms };
+        let (state, until_ms) = match now_ms {
+            _ if now_ms >= switch_ms || cx.mutant(Mutant::SwitchOnDiscovery) => (State::Open, None),
+            _ if now_ms >= pause_ms || before == State::Switching => (State::Switching, Some(switch_ms)),
+            _ => (State::Joining, Some(pause_ms)),
+        };
+        if state != State::Joining && before != State::Switching {
+            self.changes.switched.push((broker, instant(birth.deadline_ms(oldest))));
+        }
+        self.enter_for(broker, state, until_ms.map(|ms| instant(ms).since(cx.now.mono)), cx);
+    }
+
+    fn admit_all(&mut self, state: State, cx: &mut Cx<'_>) {
+        self.all_in(state).into_iter().for_each(|broker| self.admit(broker, cx));
+    }
+
+    /// Enters a state, whose timer fires `after` this time.
+    fn enter_for(&mut self, broker: BrokerId, state: State, after: Option<Duration>, cx: &mut Cx<'_>) {
         self.enter(broker, state);
         if state == State::Open
             && let Some(predecessor) = self.predecessor(broker)
@@ -175,31 +226,31 @@ impl Homes {
             }
             (None, None) => {}
         }
-        self.propagate(cx);
     }
 
     /// Removes a standby broker's keys immediately: the broker in use with the same store id owns exactly the same
     /// keys.
-    pub(super) fn exclude(&mut self, broker: BrokerId, cx: &Cx<'_>) {
+    pub(super) fn exclude(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.enter(broker, State::Unknown);
         self.propagate(cx);
     }
 
     /// Stops waiting for an untried broker that was unreachable or has departed.
-    pub(super) fn on_failed(&mut self, broker: BrokerId, cx: &Cx<'_>) {
+    pub(super) fn on_failed(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if self.brokers.get(broker).is_some_and(|home| home.state == State::Untried) {
             self.enter(broker, State::Unknown);
             self.propagate(cx);
         }
     }
 
-    pub(super) fn on_timer(&mut self, broker: BrokerId, cx: &Cx<'_>) {
-        let state = match self.brokers.get(broker).map(|home| home.state) {
-            Some(State::Unavailable) => State::Overdue,
-            Some(State::First | State::Returning) => State::Open,
+    pub(super) fn on_timer(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        match self.brokers.get(broker).map(|home| home.state) {
+            Some(State::Unavailable) => self.enter(broker, State::Overdue),
+            Some(State::Returning) => self.enter(broker, State::Open),
+            Some(State::First) => self.admit_all(State::First, cx),
+            Some(State::Joining | State::Switching) => self.admit(broker, cx),
             _ => return,
-        };
-        self.enter(broker, state);
+        }
         self.propagate(cx);
     }
 
@@ -263,6 +314,11 @@ impl Homes {
         self.has_key_changes().then(|| core::mem::take(&mut self.changes))
     }
 
+    /// Whether the broker's keys were those of another store.
+    pub(super) fn was_replaced(&self, (broker, seed): (BrokerId, u64)) -> bool {
+        self.brokers.get(broker).is_some_and(|home| home.seed != seed)
+    }
+
     fn weight(&self, broker: BrokerId, key: u64) -> u64 {
         self.brokers.get(broker).map_or(0, |home| weigh(home.seed, key))
     }
@@ -281,22 +337,25 @@ impl Homes {
     }
 
     /// Applies the transitions that one broker's state change causes for the others.
-    fn propagate(&mut self, cx: &Cx<'_>) {
-        if self.count_in(State::First) > 0 && (self.count_in(State::Untried) == 0 || self.count_in(State::Open) > 0) {
-            self.enter_all(State::First, State::Open);
+    fn propagate(&mut self, cx: &mut Cx<'_>) {
+        let knows_all = self.count_in(State::Untried) == 0 && cx.now.mono >= self.discovered_at;
+        if self.count_in(State::First) > 0 && (knows_all || self.count_in(State::Open) > 0) {
+            self.admit_all(State::First, cx);
+        }
+        if self.count_in(State::Joining) > 0 && self.owners.is_empty() {
+            // The older stores have left.
+            self.admit_all(State::Joining, cx);
         }
         if self.count_in(State::Overdue) > 0
             && self.count_in(State::Open) > 0
             && cx.config.placement != Placement::Strict
         {
-            self.enter_all(State::Overdue, State::Rehomed);
+            self.all_in(State::Overdue).into_iter().for_each(|broker| self.enter(broker, State::Rehomed));
         }
     }
 
-    fn enter_all(&mut self, from: State, to: State) {
-        let all: Vec<BrokerId> =
-            self.brokers.iter().filter(|(_, home)| home.state == from).map(|(broker, _)| broker).collect();
-        all.into_iter().for_each(|broker| self.enter(broker, to));
+    fn all_in(&self, state: State) -> Vec<BrokerId> {
+        self.brokers.iter().filter(|(_, home)| home.state == state).map(|(broker, _)| broker).collect()
     }
 
     fn enter(&mut self, broker: BrokerId, state: State) {

@@ -62,7 +62,7 @@ impl World {
     }
 
     fn greet(&mut self, n: u32) {
-        self.with(|placement, cx| placement.on_ready(id(n), ["a", "b", "c"][n as usize], cx));
+        self.with(|placement, cx| placement.on_ready(id(n), ["a", "b", "c"][n as usize], 0, cx));
     }
 
     fn lose(&mut self, broker: BrokerId) {
@@ -93,12 +93,12 @@ fn keys_follow_their_store_to_a_promoted_replica_at_once() {
     for (primary, replica) in [(0, 1), (1, 0)] {
         let mut world = World::cold(Policy::Rehome);
         world.lose(id(replica));
-        world.with(|placement, cx| placement.on_ready(id(primary), "a", cx));
+        world.with(|placement, cx| placement.on_ready(id(primary), "a", 0, cx));
         world.greet(2);
         let keys: alloc::vec::Vec<u64> = (0..64).filter(|key| world.pick(Some(*key)) == Some(id(primary))).collect();
         assert!(!keys.is_empty());
         world.lose(id(primary));
-        world.with(|placement, cx| placement.on_ready(id(replica), "a", cx));
+        world.with(|placement, cx| placement.on_ready(id(replica), "a", 0, cx));
         assert!(keys.iter().all(|key| world.pick(Some(*key)) == Some(id(replica))), "promoted {replica}");
     }
 }
@@ -218,7 +218,7 @@ fn a_strict_key_never_leaves_its_address() {
     world.pass(600);
     assert_eq!(world.pick(Some(7)), None);
     // Whatever data it comes back with.
-    world.with(|placement, cx| placement.on_ready(home, "another", cx));
+    world.with(|placement, cx| placement.on_ready(home, "another", 0, cx));
     assert_eq!(world.pick(Some(7)), Some(home));
 }
 
@@ -251,7 +251,7 @@ fn keys_keep_waiting_for_a_store_that_is_split_off_from_its_member() {
     world.with(|placement, cx| {
         placement.join(id(3), "10.0.0.0:6379", cx);
         placement.on_address(id(0), "10.0.0.9:6379", "other", cx);
-        placement.on_ready(id(0), "other", cx);
+        placement.on_ready(id(0), "other", 0, cx);
     });
     world.pass(2);
     // Like any newcomer, the other store takes its share at once.

@@ -15,12 +15,13 @@
 //! | 11 | How many milliseconds of writes the server's append-only file can have lost, or -1 if there is no such bound. |
 //! | 12 | The sequence number of the tick. |
 //! | 13… | A count n, then n pairs of partition and token: all leases that the member holds. An unlisted lease is released. |
+//! | last | Optionally `unordered`, which tells drains not to hold the group. |
 //!
 //! | Reply | Meaning |
 //! | --- | --- |
 //! | `{stale}` | No effect: a later tick of this member ran first. |
 //! | `{same, now, gen}` | Renewed, without changes. |
-//! | `{full, now, gen, fence, partitions, share, members, grace left, more, {partition, token, …}}` | The full state, with all of the member's leases. `gen` is 0 if the next tick must request the full state again. `more` is 1 if the member is due more partitions than one tick may grant. |
+//! | `{full, now, gen, fence, partitions, share, members, grace left, more, {partition, token, …}}` | The full state, with all of the member's leases. `gen` is 0 if the next tick must request the full state again. `more` is 1 if the member is due more partitions than one tick may grant. `held` or `lapsed` may follow, if a drain holds the group or this tick has removed its expired hold. |
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;

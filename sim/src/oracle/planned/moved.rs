@@ -1,12 +1,14 @@
 //! Invariant 75: a moved message keeps its attempt number, due time, expiry, deduplication record and place in its key's
 //! order.
 //!
-//! Order is judged for ordered groups that did not run during the drains. It is not judged if a drain or a producer restarted
-//! or a server was down or full during the drains, or for a key that its producer moved away from a broker that was not
-//! draining. Attempts and deduplication are not judged for a delivery that a failover or a fault may have left unrecorded.
+//! Order is judged for all ordered groups, except one that ran during the drains and for which a drain has reported a risk.
+//! It is not judged if a drain or a producer restarted or a server was down or full during the drains, or for a key that
+//! its producer moved away from a broker that was not draining. Attempts and deduplication are not judged for a delivery
+//! that a failover or a fault may have left unrecorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use flota_core::diagnostic::Diagnostic;
 use flota_core::op::Settled;
 
 use super::super::copies::SLACK_US;
@@ -14,7 +16,7 @@ use super::super::hands::group_number;
 use super::super::{HandState, Oracle, Scene, Verdict, Who};
 use super::{RECOVERY_US, drains, first_drain, has_fault, work};
 use crate::broker::Change;
-use crate::plan::{Order, Planned, Trouble};
+use crate::plan::{Order, Plan, Planned, Trouble};
 use crate::seen::{Given, Hand, Host, Item, Operated, Seen, What, Word};
 
 #[derive(Default)]
@@ -34,6 +36,8 @@ pub(super) struct Moved {
     stopping: BTreeSet<(u32, u32)>,
     /// The groups that were resumed or received a message during the drains, by topic and group.
     ran: BTreeSet<(u8, u8)>,
+    /// The texts of `order_at_risk`.
+    risks: Vec<String>,
     /// The newest message that a group has received and its broker, by topic, group and key.
     newest: BTreeMap<(u8, u8, u8), (Item, u32)>,
     /// When a message with each idempotency key was first handled.
@@ -41,6 +45,10 @@ pub(super) struct Moved {
 }
 
 impl Oracle for Moved {
+    fn on_diagnostic(&mut self, _: u32, diagnostic: &Diagnostic, _: &Scene<'_>) {
+        self.risks.extend((diagnostic.code() == "order_at_risk").then(|| diagnostic.message().to_string()));
+    }
+
     fn see(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         if let (Host::Service(service), What::Settled { hand, .. }) = (seen.host, &seen.what)
             && self.is_near_failover(seen.at)
@@ -177,7 +185,12 @@ impl Moved {
             Trouble::KillClients { .. } => false,
             _ => true,
         };
-        if verdict.exempts(self.ran.contains(&(work.topic, group)), "exempt from 75: order, group ran during a drain")
+        let (has_run, name) = (
+            self.ran.contains(&(work.topic, group)),
+            format!("group {} of {} ", Plan::group(group), Plan::topic(work.topic)),
+        );
+        let is_reported = has_run && self.risks.iter().any(|risk| risk.contains(&name));
+        if verdict.exempts(is_reported, "exempt from 75: order, group ran and the risk was reported")
             || verdict.exempts(has_fault(first, last, scene, is_outage), "exempt from 75: order, outage or restart")
             || verdict.exempts(self.has_strayed(item, scene), "exempt from 75: order, producer moved the key")
         {

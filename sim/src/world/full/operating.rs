@@ -107,7 +107,7 @@ impl App {
 
     /// Does what `flota drain --move` does.
     async fn drain_by_hand(&self, address: &Endpoint, pause_us: u64) -> Result<(), Error> {
-        let drain = self.client.admin().drain(address).await?;
+        let drain = self.client.admin().drain_to_move(address).await?;
         let mut succeeded_us = self.outside.state().k.at;
         loop {
             let now_us = self.outside.state().k.at;
@@ -115,7 +115,7 @@ impl App {
                 Ok((_, now)) if now.is_empty() => return Ok(()),
                 Ok((moved, _)) => {
                     if moved == 0 {
-                        self.outside.sleep(pause_us).await;
+                        drain.pause(Duration::from_micros(pause_us)).await;
                     }
                     succeeded_us = self.outside.state().k.at;
                 }
@@ -124,7 +124,7 @@ impl App {
                     return Err(error);
                 }
                 // The command keeps its drain through an outage too, because it knows which keys are partly moved.
-                Err(_) => self.outside.sleep(PAUSE_US).await,
+                Err(_) => drain.pause(Duration::from_micros(PAUSE_US)).await,
             }
         }
     }

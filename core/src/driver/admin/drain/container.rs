@@ -79,6 +79,10 @@ impl Container<'_> {
         matches!(self, Self::List(_) | Self::Delayed { .. })
     }
 
+    pub(super) fn is_shared(self) -> bool {
+        matches!(self, Self::Shared { .. })
+    }
+
     /// The partition of a message on the source. Messages of list queues count as partition 0.
     pub(super) fn partition_of(self, item: &Item) -> u32 {
         match self {

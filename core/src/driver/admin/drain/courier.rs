@@ -3,13 +3,14 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
+use core::sync::atomic::Ordering;
 use core::time::Duration;
 
 use super::container::Container;
 use super::item::Item;
 use super::room::Room;
 use super::settings::Settings;
-use super::targets::{Failures, Targets, is_full};
+use super::targets::{Failures, Target, Targets, is_full};
 use super::{Broker, Drain};
 use crate::diagnostic::Diagnostic;
 use crate::driver::admin::scope::{cause, is_outage};
@@ -101,6 +102,9 @@ impl<'a> Courier<'a> {
     /// Moves a page, and returns the messages that stay on the source.
     pub(super) async fn move_page(&mut self, container: Container<'_>, page: Vec<Item>) -> Result<Vec<Item>, Error> {
         let (mut batch, mut skipped) = (Vec::new(), Vec::new());
+        if container.destination(0).is_some() && !self.drain.is_mutant(Mutant::BacklogSkipsHome) {
+            self.targets.choose_first_homes(self.current.name, &page, &mut self.drain.history.lock());
+        }
         self.current.read.0 += page.len();
         self.current.read.1 += page.iter().map(Item::bytes).sum::<usize>();
         for item in page {
@@ -281,17 +285,35 @@ impl<'a> Courier<'a> {
                 .for_each(|copy| copy.set("expires", "+86400000".into()));
         }
         let offset_ms = if self.drain.is_mutant(Mutant::DrainForgetsDueTime) { -86_400_000 } else { target.offset_ms };
-        let result = container.write(&target.broker, (partition, offset_ms), &mut copies).await;
         let keys = || items.iter().filter_map(Item::key);
+        let (stream, is_shared) =
+            (container.destination(partition).filter(|_| keys().next().is_some()), container.is_shared());
+        if let Some(stream) = stream.clone().filter(|_| is_shared) {
+            self.drain.note_unordered(self.source, name, target, stream).await?;
+        }
+        if stream.is_some() && keys().any(|key| self.drain.history.lock().is_diverted(name, key, target)) {
+            self.warn_of_diversion(target);
+        }
+        let result = container.write(&target.broker, (partition, offset_ms), &mut copies).await;
         // A write without a reply may have been executed.
         if matches!(result, Ok(_) | Err(Error::Op(OpError::Ambiguous(_)))) {
-            self.drain.history.lock().pin(name, keys(), target, matches!(container, Container::Shared { .. }));
+            self.drain.history.lock().pin(name, keys(), target, is_shared);
         }
-        let ids = result?;
-        if let Some(stream) = container.destination(partition).filter(|_| keys().next().is_some()) {
-            self.drain.unordered.lock().add(name, target, stream, &copies, &ids);
+        match (stream, &result) {
+            (Some(stream), Ok(ids)) => self.drain.unordered.lock().add(name, target, stream, &copies, ids),
+            (Some(stream), Err(Error::Op(OpError::Ambiguous(_)))) => self.drain.note_ambiguous(name, target, stream),
+            _ => {}
         }
-        Ok(())
+        result.map(drop)
+    }
+
+    fn warn_of_diversion(&self, target: &Target) {
+        let (name, address) = (self.current.name, &target.broker.info.address);
+        if self.drain.holds.lock().has_ordered_group(name) {
+            let message =
+                format!("older messages of {name} go to {address}, because their keys' broker is full or unavailable");
+            self.drain.warn(Diagnostic::order_at_risk(message).with_broker(self.drain.address.clone()));
+        }
     }
 
     async fn remove(&mut self, container: Container<'_>, items: &[Item]) -> Result<(), Error> {
@@ -299,12 +321,13 @@ impl<'a> Courier<'a> {
         // As in the count of remaining messages, a message counts once for each group.
         let groups = if let Container::Shared { groups, .. } = container { groups.len().max(1) } else { 1 };
         self.moved += (items.len() * groups) as u64;
+        self.drain.moved.fetch_add((items.len() * groups) as u64, Ordering::Relaxed);
         Ok(())
     }
 
     /// Restores the order of the keys that have been moved in one topic, or in all.
     pub(super) async fn restore_order(&self, topic: Option<&str>) -> Result<(), Error> {
-        self.drain.restore_order(&self.targets, topic).await
+        self.drain.restore_order(self.source, &self.targets, topic).await
     }
 }
 

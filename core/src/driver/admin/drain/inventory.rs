@@ -72,6 +72,9 @@ impl Inventory {
                 topic.connected.insert(group.into());
             }
         }
+        for (topic, group) in sets.iter().filter_map(|set| key::parse_lease_members(set)) {
+            drain.holds.lock().add(topic, group);
+        }
         for keys in [&mut lists, &mut sets] {
             keys.retain(|key| !namespaces.contain(key, prefixes));
         }

@@ -11,13 +11,13 @@ use core::slice::from_ref;
 use super::backlog::{Backlog, Taken};
 use super::container::{Container, Partition, Skipped};
 use super::courier::Courier;
+use super::hold::{REVIEW, Standing, attend};
 use super::inventory::Topic;
 use super::item::Item;
 use super::queues::Queue;
 use super::settings::Settings;
 use super::targets::Targets;
 use super::{Broker, Drain, SILENT_MS};
-use crate::diagnostic::Diagnostic;
 use crate::driver::admin::{PAGE, PartitionReport, parse, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
@@ -30,6 +30,9 @@ const BUDGET: u64 = 2_000;
 /// fixed budget would make a drain quadratic in the number of topics.
 const BUDGET_PER_KEY: u64 = 500;
 
+/// How often a call looks for a backlog whose hold is not confirmed yet. The hold reaches its bound sooner.
+const HOLD_ATTEMPTS: u32 = 130;
+
 /// Which messages a call moves. Each variant includes the ones before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Selection {
@@ -40,11 +43,11 @@ pub(super) enum Selection {
 }
 
 impl Drain {
-    /// Moves the messages that will not be consumed here soon to other brokers: the backlog of paused groups and of groups and list
-    /// queues without consumers, topics without groups, scheduled messages, retries that are not due, dead letters, and a
-    /// backlog of throttled tenants unless its group is exclusive. The backlog of a group
-    /// that Flota did not create stays, because its consumers do not read retry streams. So do the entries of an
-    /// [adopted stream](crate::driver::Client::stream).
+    /// Moves the messages that will not be consumed here soon to other brokers: the backlog of paused groups and of groups
+    /// and list queues without consumers, topics without groups, scheduled messages, retries that are not due, dead
+    /// letters, a backlog of throttled tenants, and the backlog of an ordered group once it is
+    /// [held](Self#the-order-of-keys). The backlog of a group that Flota did not create stays, because its consumers do not
+    /// read retry streams. So do the entries of an [adopted stream](crate::driver::Client::stream).
     ///
     /// Returns the number of messages moved; call it again until that is 0. One call moves a few thousand messages, or more
     /// on a broker with many keys. The messages of one key go to one broker, in order.
@@ -56,7 +59,7 @@ impl Drain {
     /// it is partly moved it waits without a limit, except in a drain for shutdown; a new [`Drain`] sends the rest elsewhere.
     /// No message is lost, but the last page may be duplicated.
     pub async fn move_idle(&self) -> Result<u64, Error> {
-        self.move_selected(Selection::Idle).await
+        self.move_attended(Selection::Idle).await
     }
 
     /// Like [`move_idle`](Self::move_idle), but also moves the backlog of groups and list queues that have consumers.
@@ -68,7 +71,7 @@ impl Drain {
     ///
     /// As for [`move_idle`](Self::move_idle).
     pub async fn move_undelivered(&self) -> Result<u64, Error> {
-        self.move_selected(Selection::Undelivered).await
+        self.move_attended(Selection::Undelivered).await
     }
 
     /// Like [`move_undelivered`](Self::move_undelivered), but leaves nothing to the consumers. Messages in flight are
@@ -78,7 +81,20 @@ impl Drain {
     ///
     /// As for [`move_idle`](Self::move_idle).
     pub async fn move_all(&self) -> Result<u64, Error> {
-        self.move_selected(Selection::All).await
+        self.move_attended(Selection::All).await
+    }
+
+    /// Callers stop at 0, so this waits for the hold of a backlog that is to be moved.
+    async fn move_attended(&self, selection: Selection) -> Result<u64, Error> {
+        self.holds.lock().allow();
+        for attempt in 0..HOLD_ATTEMPTS {
+            let moved = attend(&[self], self.move_selected(selection)).await?;
+            if !self.holds.lock().take_awaited() || moved > 0 {
+                return Ok(moved);
+            }
+            self.admin.client.sleep(REVIEW * attempt.min(1)).await?;
+        }
+        Ok(0)
     }
 
     pub(super) async fn move_selected(&self, selection: Selection) -> Result<u64, Error> {
@@ -134,7 +150,7 @@ struct Mover<'a> {
 /// The groups of one partition whose backlog is moved.
 struct Selected {
     groups: Vec<String>,
-    /// Those that neither read nor claim, because they are paused or have no consumer.
+    /// Those that neither read nor claim, because they are paused or held, or have no consumer.
     idle: Vec<String>,
     /// Whether an entry that all of them need can go to the target's partition.
     can_share: bool,
@@ -144,7 +160,6 @@ impl Mover<'_> {
     async fn topic(&mut self, name: &str, topic: &Topic, now_ms: u64) -> Result<(), Error> {
         let (source, store) = (self.source, self.store);
         let (reports, throttled) = source.reports(name, &topic.unfinished, now_ms).await?;
-        let throttled = self.without_exclusive(name, throttled).await?;
         let mut running = source.live_groups(name, topic, &reports).await?;
         let registered = self.settings.groups(name);
         running.retain(|group| registered.get(group.as_str()) != Some(&true));
@@ -164,7 +179,8 @@ impl Mover<'_> {
             let result = self.backlog(partition, &selected).await;
             self.courier.defer(result);
             for group in report.groups.iter().filter(|group| group.retrying > 0) {
-                let has_consumer = running.contains(&group.group) && self.selection < Selection::All;
+                let is_read = running.contains(&group.group) && !selected.idle.contains(&group.group);
+                let has_consumer = is_read && self.selection < Selection::All;
                 self.transfer(Container::Bucket { partition, group: Some(&group.group), has_consumer, store }).await?;
             }
         }
@@ -181,22 +197,6 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// A move could break the order of a running exclusive group, so the drain waits for it, and says why.
-    async fn without_exclusive(&self, topic: &str, throttled: BTreeSet<String>) -> Result<BTreeSet<String>, Error> {
-        let mut shared = BTreeSet::new();
-        for group in throttled {
-            if self.source.owners(topic, &group).await?.is_empty() {
-                shared.insert(group);
-            } else if self.settings.groups(topic).get(group.as_str()) == Some(&false) {
-                let message =
-                    alloc::format!("the drain waits for throttled tenants of the exclusive group {group} of {topic}");
-                let remedy = "to move their messages in order, pause the group until the drain has ended";
-                self.drain.warn(Diagnostic::warning("drain_throttled", message).with_remedy(remedy));
-            }
-        }
-        Ok(shared)
-    }
-
     fn select(
         &self,
         topic: &str,
@@ -205,11 +205,23 @@ impl Mover<'_> {
         is_running: impl Fn(&str) -> bool,
         throttled: &BTreeSet<String>,
     ) -> Selected {
-        let with_backlog = report.groups.iter().filter(|group| group.pending.saturating_add(group.lag) > 0);
-        let mut groups: Vec<String> = with_backlog.map(|group| group.group.clone()).collect();
-        let is_slow = |group: &String| !is_running(group) || throttled.contains(group);
-        groups.retain(|group| is_registered(group) && (is_slow(group) || self.selection >= Selection::Undelivered));
-        let idle = groups.iter().filter(|group| !is_running(group)).cloned().collect();
+        let (mut groups, mut idle) = (Vec::new(), Vec::new());
+        for group in report.groups.iter().filter(|of| of.pending.saturating_add(of.lag) > 0 && is_registered(&of.group))
+        {
+            let (name, is_running) = (&group.group, is_running(&group.group));
+            let is_wanted = !is_running || self.selection >= Selection::Undelivered;
+            let standing = self.drain.holds.lock().standing(topic, name, report.partition, is_wanted);
+            let is_moved = match standing {
+                Standing::Free => is_wanted || throttled.contains(name),
+                Standing::Waiting => self.selection == Selection::All,
+                Standing::Held | Standing::Overdue => true,
+            };
+            if is_moved && standing == Standing::Waiting && (is_running || group.pending > 0) {
+                self.drain.warn_of_order(topic, name, "the drain has no time left to wait for its consumers");
+            }
+            groups.extend(is_moved.then(|| name.clone()));
+            idle.extend((is_moved && (!is_running || standing == Standing::Held)).then(|| name.clone()));
+        }
         let is_whole = groups.len() == report.groups.len() && groups.len() == self.settings.groups(topic).len();
         Selected { groups, idle, can_share: is_whole && !self.settings.has_length_limit(topic) }
     }
@@ -273,6 +285,11 @@ impl Mover<'_> {
             }
         }
         for (group, items) in by_group {
+            if items.iter().any(|item| item.key().is_some())
+                && self.drain.holds.lock().has_older_elsewhere(partition.topic, &group)
+            {
+                self.drain.warn_of_order(partition.topic, &group, "the drain overlaps another drain or a recent join");
+            }
             self.move_taken(Container::Backlog { partition, from, group: &group }, items).await?;
         }
         for (groups, items) in shared {

@@ -8,13 +8,16 @@ mod space;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
 
 use self::policy::{Next, Orders, Outcome, Policy};
 pub use self::policy::{Obstacle, Verdict};
 use self::space::Space;
-use super::Drained;
+use super::hold::attend;
+use super::{Drain, Drained};
 use crate::config::Endpoint;
 use crate::driver::admin::scope::join_all;
 use crate::driver::admin::{Admin, Coverage, Fit, KeySpace};
@@ -64,7 +67,7 @@ pub struct StopDrain {
     mark_lifetime: Duration,
     policy: Policy,
     spaces: BTreeMap<KeySpace, Space>,
-    moved: u64,
+    moved: Arc<AtomicU64>,
 }
 
 impl StopDrain {
@@ -72,7 +75,13 @@ impl StopDrain {
     #[must_use]
     pub fn new(address: Endpoint, limit: Duration, interval: Duration) -> Self {
         let mark_lifetime = limit.saturating_add(MARK_LIFETIME);
-        Self { address, mark_lifetime, policy: Policy::new(limit, interval), spaces: BTreeMap::new(), moved: 0 }
+        Self {
+            address,
+            mark_lifetime,
+            policy: Policy::new(limit, interval),
+            spaces: BTreeMap::new(),
+            moved: Arc::default(),
+        }
     }
 
     /// Drains until the broker is empty or the drain gives up. Drop the future at the time limit, and call
@@ -90,7 +99,7 @@ impl StopDrain {
                 host.withdraw().await;
             }
             if !pause.is_zero() {
-                host.sleep(pause).await;
+                attend(&self.drains(), host.sleep(pause)).await;
             }
         }
     }
@@ -100,15 +109,15 @@ impl StopDrain {
         if self.policy.withdraw(host.elapsed()) {
             host.withdraw().await;
         }
-        join_all(self.spaces.values().map(Space::restore_order).collect()).await;
+        join_all(self.spaces.values().map(Space::finish).collect()).await;
         host.sleep(self.policy.until_forgotten(host.elapsed())).await;
         self.policy.verdict(!self.spaces.is_empty() && self.spaces.values().all(Space::is_quiet))
     }
 
-    /// The messages moved so far, except those of a move that is still running.
+    /// The messages moved so far. A page that is on its way is not counted.
     #[must_use]
     pub fn moved(&self) -> u64 {
-        self.moved
+        self.moved.load(Ordering::Relaxed)
     }
 
     /// Whether the moved messages precede the newer ones of their keys.
@@ -162,24 +171,31 @@ impl StopDrain {
         Ok(())
     }
 
+    fn drains(&self) -> Vec<Arc<Drain>> {
+        self.spaces.values().filter_map(Space::drain).collect()
+    }
+
     /// Moves and counts once in every key space.
     async fn round(&mut self, orders: Orders) -> Outcome {
-        let (before, was_saved) = (self.moved, self.spaces.values().all(Space::is_saved));
-        let mut errors = Vec::new();
+        let (before, was_saved) = (self.moved(), self.spaces.values().all(Space::is_saved));
         // Every key space is marked before any is moved, because producers need time to notice a mark.
-        for space in self.spaces.values_mut() {
-            errors.extend(space.mark(&self.address, self.mark_lifetime).await.err());
-        }
-        for space in self.spaces.values_mut() {
-            if orders.disconnects {
-                errors.extend(space.disconnect_producers().await.err());
+        let times = (self.mark_lifetime, self.policy.hold_notice());
+        let marks = self.spaces.values_mut().map(|space| space.mark(&self.address, times, &self.moved));
+        let mut errors: Vec<Error> = join_all(marks.collect()).await.into_iter().filter_map(Result::err).collect();
+        let drains = self.drains();
+        let steps = async {
+            for space in self.spaces.values_mut() {
+                if orders.disconnects {
+                    errors.extend(space.disconnect_producers().await.err());
+                }
+                errors.extend(space.step(orders).await.err());
             }
-            errors.extend(space.step(orders, &mut self.moved).await.err());
-        }
+        };
+        attend(&drains, steps).await;
         // Any other error leaves the count incomplete, so it comes first.
         errors.sort_by_key(|error| matches!(error, Error::LastBroker(_)));
         Outcome {
-            moved: self.moved - before,
+            moved: self.moved() - before,
             has_messages: self.counts().any(|count| !count.contents.left.is_empty()),
             is_quiet: self.spaces.values().all(Space::is_quiet),
             was_saved,

@@ -55,7 +55,7 @@ impl Drain {
         }
         Targets::check_source_is_alone(self, source).await?;
         let targets = &Targets::find_writable(self, source, true).await?.ok_or_else(|| source.unexpected())?;
-        self.restore_order(targets, None).await?;
+        self.restore_order(source, targets, None).await?;
         let now_ms = source.now_ms().await?;
         let (inventory, settings) = &self.merged_inventory(source, now_ms).await?;
         let results = join_all(targets.iter().map(|target| settings.copy_to(&target.broker)).collect()).await;
@@ -64,6 +64,8 @@ impl Drain {
             results.into_iter().collect::<Result<(), Error>>()?;
         }
         tracked::copy_marks(source, targets, &inventory.marks).await?;
+        // Without the source, consumers may no longer know when the targets got their keys.
+        join_all(targets.iter().map(|target| targets.mark_moved(target)).collect()).await;
         if let Some(copied) = copied {
             if inventory.records.handled && !self.is_mutant(Mutant::DrainForgetsHandled) {
                 records::copy_handled(self, source, targets).await?;

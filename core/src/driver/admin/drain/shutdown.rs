@@ -30,7 +30,21 @@ impl Admin {
     ///
     /// [`Error::NoSuchBroker`] if the broker is unknown or not ready, and when it does not respond.
     pub async fn drain_for_shutdown(&self, broker: &Endpoint, lifetime: Duration) -> Result<Drain, Error> {
+        self.begin_shutdown_drain(broker, lifetime, None).await
+    }
+
+    /// With a `hold_notice`, the drain first holds the ordered groups, and waits for up to that time until their consumers know.
+    pub(super) async fn begin_shutdown_drain(
+        &self,
+        broker: &Endpoint,
+        lifetime: Duration,
+        hold_notice: Option<Duration>,
+    ) -> Result<Drain, Error> {
         let drain = Drain { is_for_shutdown: true, ..Drain::new(self, broker) };
+        if let Some(patience) = hold_notice {
+            // The broker must be marked in any case, and the next review places the holds.
+            drop(drain.hold_before_mark(&drain.source().await?, patience).await);
+        }
         // The server refuses an expiry that overflows its clock.
         let lifetime_ms = lifetime.as_millis().clamp(1, 1 << 50);
         let mark = Lua::MarkShutdown.call(&[key::DRAINING.into()], [word(lifetime_ms)]);

@@ -1,8 +1,8 @@
 //! Choosing the broker that receives a moved message.
 //!
-//! A message with a key goes to the key's new home, by the rendezvous hash that producers use, so a restarted drain makes the
-//! same choice. If that broker is full, or unavailable for longer than a failover, the next one is used, unless part of the
-//! key has been moved already.
+//! A message with a key goes to the key's new home, by the rendezvous hash that producers use, so a restarted drain makes
+//! the same choice; [`Joins`] has the exception. If that broker is full, or unavailable for longer than a failover, the
+//! next one is used, unless part of the key has been moved already.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -11,12 +11,15 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
+use super::item::Item;
+use super::joins::Joins;
 use super::replicas::{PROMOTION_NOTICE_MS, Replicas};
 use super::room::Room;
 use super::{Broker, Drain};
 use crate::command::Command;
 use crate::config::{Endpoint, Placement};
 use crate::diagnostic::Diagnostic;
+use crate::driver::admin::parse;
 use crate::driver::admin::scope::{is_outage, join_all, refusal};
 use crate::driver::client::{BrokerInfo, Error};
 use crate::effect::Replica;
@@ -24,6 +27,8 @@ use crate::key;
 use crate::mutant::Mutant;
 use crate::name::{MessageId, fnv1a, weigh};
 use crate::reply::{ErrorClass, Reply};
+use crate::script::Lua;
+use crate::session::Birth;
 use crate::sync::Mutex;
 
 /// How long a key waits for its unavailable target.
@@ -34,6 +39,8 @@ const FAILOVER_MS: u64 = 15_000;
 pub(super) struct History {
     /// The target of each moved key, by topic.
     homes: BTreeMap<String, BTreeMap<u64, Home>>,
+    /// The seed of each key's first home after the source, by topic. It is known only if brokers have joined.
+    first_homes: BTreeMap<String, BTreeMap<u64, u64>>,
     /// The address and clock offset of each target.
     targets: BTreeMap<u64, (Endpoint, i64)>,
     /// Since when each target has been unavailable, by the source's clock.
@@ -69,8 +76,18 @@ impl History {
     /// The seed and address of a key's target, and whether part of the key has been moved there.
     fn home_of(&self, topic: &str, key: u64) -> Option<(u64, Endpoint, bool)> {
         let pinned = self.homes.get(topic).and_then(|homes| self.targets.get_key_value(&homes.get(&key)?.seed));
-        let (seed, (address, _)) = pinned.or_else(|| self.targets.iter().max_by_key(|(seed, _)| weigh(**seed, key)))?;
+        let (seed, (address, _)) = pinned.or_else(|| self.proper_home(topic, key))?;
         Some((*seed, address.clone(), pinned.is_some()))
+    }
+
+    /// Whether `target` is not the broker that has the key's next messages.
+    pub(super) fn is_diverted(&self, topic: &str, key: u64, target: &Target) -> bool {
+        self.proper_home(topic, key).is_some_and(|(seed, _)| *seed != target.seed)
+    }
+
+    fn proper_home(&self, topic: &str, key: u64) -> Option<(&u64, &(Endpoint, i64))> {
+        let first = self.first_homes.get(topic).and_then(|homes| self.targets.get_key_value(homes.get(&key)?));
+        first.or_else(|| self.targets.iter().max_by_key(|(seed, _)| weigh(**seed, key)))
     }
 
     fn replicas(&self, address: &Endpoint) -> Option<Replicas> {
@@ -112,6 +129,8 @@ pub(super) struct Targets {
     patience_ms: u64,
     /// Whether a key that is partly moved waits for its target without a limit.
     keeps_keys_together: bool,
+    /// Only [`find_writable`](Self::find_writable) looks for them.
+    joins: Option<Joins>,
 }
 
 /// The targets that have failed, by index.
@@ -142,6 +161,7 @@ impl Targets {
             now_ms,
             patience_ms: FAILOVER_MS,
             keeps_keys_together,
+            joins: None,
         })
     }
 
@@ -163,6 +183,9 @@ impl Targets {
         let store = source.store().await?;
         let verdicts =
             join_all(targets.all.iter().map(|target| target.verify(drain, &targets, &store)).collect()).await;
+        if let Some(joins) = targets.find_joins(drain, &store) {
+            targets.joins = Some(joins.marked_at(source.marked_at_ms().await?));
+        }
         targets.source_store = store;
         let mut failure = None;
         let mut verdicts = verdicts.into_iter();
@@ -170,6 +193,34 @@ impl Targets {
             .all
             .retain(|_| verdicts.next().is_some_and(|verdict| verdict.map_err(|why| failure = Some(why)).is_ok()));
         failure.filter(|_| targets.all.is_empty()).map_or(Ok(Some(targets)), Err)
+    }
+
+    fn find_joins(&self, drain: &Drain, source_store: &str) -> Option<Joins> {
+        let now_ms = i64::try_from(self.now_ms)
+            .ok()
+            .filter(|_| drain.admin.client.options().config().placement != Placement::Strict)?;
+        let births: Vec<_> =
+            self.iter().map(|target| (target.seed, Birth::of(&target.store, target.offset_ms, now_ms))).collect();
+        Joins::new((fnv1a(source_store.as_bytes()), Birth::of(source_store, 0, now_ms)), &births)
+    }
+
+    /// Chooses the target of each key that has none yet, by its oldest message.
+    pub(super) fn choose_first_homes(&self, topic: &str, page: &[Item], history: &mut History) {
+        let Some(joins) = &self.joins else { return };
+        let homes = history.first_homes.entry(topic.into()).or_default();
+        for (key, origin) in page.iter().filter_map(|item| item.key().zip(item.origin())) {
+            if !homes.contains_key(&key) {
+                homes.extend(joins.first_home(key, origin.ms).map(|seed| (key, seed)));
+            }
+        }
+    }
+
+    /// Makes ordered groups handle what `target` has now before they open a younger broker.
+    pub(super) async fn mark_moved(&self, target: &Target) -> Result<(), Error> {
+        if self.joins.is_none() {
+            return Ok(());
+        }
+        target.broker.read(Lua::MarkMoved.call(&[key::MOVED.into()], []), parse::any).await
     }
 
     /// Fails while another primary of the source's broker accepts sends, which the removal of the broker would lose.

@@ -20,6 +20,12 @@ use crate::op::Order;
 use crate::output::{Event, PartitionChange, PartitionEvent};
 use crate::topic::lease::{Change, Token};
 
+impl Partition {
+    fn may_take_over(&self) -> bool {
+        !self.draining && !self.disputed && self.gate.is_none()
+    }
+}
+
 impl Consumer {
     pub(super) fn on_change(&mut self, at: u32, change: Change, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         match change {
@@ -27,10 +33,16 @@ impl Consumer {
             Change::Lost(partition, token) => self.lose(at, partition, token, deliveries, cx),
             Change::Drain(partition) => self.drain(at, partition, deliveries, cx),
             Change::Resume(partition) => {
+                let is_closed = self.partition_mut(at, partition).is_some_and(|held| held.gate.is_some());
+                let gate = is_closed.then(|| self.new_gate(at, partition, cx)).flatten();
                 if let Some(held) = self.partition_mut(at, partition) {
-                    held.draining = false;
+                    (held.draining, held.gate) = (false, gate);
                     // Entries that were released during the drain must be claimed before new ones are read.
                     held.taken = [false; 2];
+                }
+                if self.spec.order != Order::None {
+                    // A drain that held the group may have created the retry stream.
+                    self.poll_due(at, cx);
                 }
                 self.restart_read(at, cx);
             }
@@ -39,13 +51,14 @@ impl Consumer {
 
     fn acquire(&mut self, at: u32, partition: u32, token: Token, cx: &mut Cx<'_>) {
         let (topic, group) = (self.spec.topic.clone(), self.spec.group.clone());
+        let gate = self.new_gate(at, partition, cx);
         let Some(reader) = self.readers.get_mut(at) else { return };
         // The lease may grant a partition before this consumer has learned that the topic grew.
         let grown = reader.grow(topic.name(), &group, partition as usize + 1);
         let reads = reader.fetch.last_read();
         if let Some(leases) = &mut reader.leases {
             let taken = [cx.mutant(Mutant::TakeoverSkipped); 2];
-            let held = Partition { token, reads, taken, draining: false, disputed: false };
+            let held = Partition { token, reads, taken, draining: false, disputed: false, gate };
             leases.partitions.insert(partition, held);
         }
         self.report_partition(at, partition, PartitionChange::Acquired(token), cx);
@@ -116,14 +129,13 @@ impl Consumer {
             return;
         }
         let Some(leases) = &reader.leases else { return };
-        let streams = leases.partitions.iter().filter(|(_, held)| !held.draining && !held.disputed).flat_map(
-            |(partition, held)| {
+        let streams =
+            leases.partitions.iter().filter(|(_, held)| held.may_take_over()).flat_map(|(partition, held)| {
                 let retry = retry_stream_of(*partition).unwrap_or(u16::MAX);
                 let streams = [(retry - 1, held.taken[0]), (retry, held.taken[1])];
                 let left = streams.into_iter().filter(|(stream, taken)| !taken && reader.streams.exists(*stream));
                 left.map(|(stream, _)| (stream, held.reads))
-            },
-        );
+            });
         let free = |stream: u16| {
             let fenced = deliveries.iter().any(|(_, held)| {
                 held.fenced

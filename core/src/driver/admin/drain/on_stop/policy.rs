@@ -15,6 +15,8 @@ use crate::driver::admin::drain::moving::Selection;
 
 /// The time that is reserved for moving the messages in flight.
 const FINAL_STAGE: Duration = Duration::from_secs(10);
+/// The longest wait for the consumers of held groups before the broker is marked.
+const HOLD_NOTICE: Duration = Duration::from_secs(5);
 /// How long the drain continues without the server, or without any other broker.
 const PATIENCE: Duration = Duration::from_secs(4);
 /// The pause after a round that moved nothing. While consumers have their time, it grows to `LONG_PAUSE`.
@@ -178,6 +180,11 @@ impl Policy {
             Outcome { is_quiet: true, is_saved: true, .. } => Verdict::IfEmpty,
             _ => Verdict::Keep("its groups and job records were not all copied to another broker"),
         }
+    }
+
+    /// How long the mark may wait for the consumers of held groups. They tick every 3 s by default.
+    pub(super) fn hold_notice(&self) -> Duration {
+        self.limit.saturating_sub(PRODUCERS_NOTICE + FINAL_STAGE).min(HOLD_NOTICE)
     }
 
     pub(super) fn obstacle(&self) -> Option<&Obstacle> {

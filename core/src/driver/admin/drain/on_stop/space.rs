@@ -1,7 +1,9 @@
 //! The part of a drain on stop that covers one database and namespace.
 
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use core::mem::take;
+use core::sync::atomic::AtomicU64;
 use core::time::Duration;
 
 use super::policy::Orders;
@@ -19,7 +21,7 @@ use crate::output::UnreadyReason;
 pub(super) struct Space {
     admin: Option<Admin>,
     /// `None` until the broker is marked, and after it has lost the mark.
-    drain: Option<Drain>,
+    drain: Option<Arc<Drain>>,
     /// The work that one `drain` has left to the next.
     unordered: Unordered,
     count: Option<Count>,
@@ -74,12 +76,23 @@ impl Space {
         (why.reason == UnreadyReason::Replica).then(|| why.detail.to_string())
     }
 
-    pub(super) async fn mark(&mut self, address: &Endpoint, lifetime: Duration) -> Result<(), Error> {
+    pub(super) fn drain(&self) -> Option<Arc<Drain>> {
+        self.drain.clone()
+    }
+
+    /// Begins a drain that counts its messages in `moved`, unless there is one.
+    pub(super) async fn mark(
+        &mut self,
+        address: &Endpoint,
+        (lifetime, hold_notice): (Duration, Duration),
+        moved: &Arc<AtomicU64>,
+    ) -> Result<(), Error> {
         if let (Some(admin), None) = (&self.admin, &self.drain) {
-            let mut drain = admin.drain_for_shutdown(address, lifetime).await?;
+            let mut drain = admin.begin_shutdown_drain(address, lifetime, Some(hold_notice)).await?;
             drain.walks.reuse();
-            *drain.unordered.lock() = take(&mut self.unordered);
-            self.drain = Some(drain);
+            drain.moved = Arc::clone(moved);
+            drain.unordered.lock().extend(take(&mut self.unordered));
+            self.drain = Some(Arc::new(drain));
         }
         Ok(())
     }
@@ -92,15 +105,14 @@ impl Space {
     }
 
     /// Moves and counts once. Without any target, it fails but still counts.
-    pub(super) async fn step(&mut self, orders: Orders, moved: &mut u64) -> Result<(), Error> {
+    pub(super) async fn step(&mut self, orders: Orders) -> Result<(), Error> {
         let Some(drain) = &self.drain else { return Ok(()) };
         if orders.lists_keys {
             drain.forget_keys();
         }
         let result = drain.move_selected(orders.selection).await;
-        *moved += result.as_ref().unwrap_or(&0);
         self.is_saved &= !matches!(result, Ok(1..));
-        let contents = match drain.look().await {
+        let contents = match drain.count().await {
             Err(error @ Error::NotDraining(_)) => {
                 *self = Self { admin: self.admin.take(), unordered: self.take_unordered(), ..Self::default() };
                 return Err(error);
@@ -129,17 +141,25 @@ impl Space {
         Ok(())
     }
 
-    /// Restores the order of keys after an interrupted move, because no later drain knows what it has moved.
+    /// Restores the order of keys after an interrupted move and releases the held groups, because no later drain may do so.
     /// [`is_ordered`](Self::is_ordered) gives the result.
-    pub(super) async fn restore_order(&self) {
-        let Some(drain) = self.drain.as_ref().filter(|_| !self.is_ordered()) else { return };
+    pub(super) async fn finish(&self) {
+        let Some(drain) = &self.drain else { return };
         let work = async {
             let source = drain.source().await?;
             let mut targets = Targets::find_writable(drain, &source, true).await?.ok_or_else(|| source.unexpected())?;
             targets.hurry();
-            drain.restore_order(&targets, None).await
+            drain.restore_order(&source, &targets, None).await
         };
-        drop(drain.admin.within(FORGOTTEN, work).await);
+        if !self.is_ordered() {
+            drop(drain.admin.within(FORGOTTEN * 3 / 4, work).await);
+        }
+        drop(
+            drain
+                .admin
+                .within(FORGOTTEN / 4, drain.release_holds("the drain has ended before its backlog was moved"))
+                .await,
+        );
     }
 
     fn take_unordered(&mut self) -> Unordered {

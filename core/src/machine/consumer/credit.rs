@@ -62,8 +62,16 @@ impl Consumer {
             let Some(reader) = self.readers.get_mut(*at).filter(|reader| !reader.claims.is_recovering()) else {
                 continue;
             };
+            // A reader of few streams would take each freed credit, and one of more would never have enough.
+            if starving
+                && reader.fetch.backlog() == Backlog::Likely
+                && !cx.mutant(Mutant::NarrowReadHoardsCredit)
+                && !scarce
+            {
+                continue;
+            }
             if reader.exclusive
-                && let Some(retries) = reader.next_catch_up()
+                && let Some(retries) = reader.next_catch_up(cx)
             {
                 starving |= !self.read_catch_up(*at, retries, cx);
             } else if scarce {

@@ -9,6 +9,7 @@
 //!   [watches](super::watch) the streams instead, and reads only those that have entries.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::bodies::Undelivered;
 use super::reader::Reader;
@@ -28,6 +29,8 @@ const MAX_BATCH: u32 = 16_384;
 const MAX_COUNT: u32 = 512;
 /// The floor for the batch limit after lost replies. This many bodies of the largest size still fit into a reply.
 const MIN_BATCH: u32 = 16;
+/// How long a read blocks while a partition waits for its retry stream, which must then be empty.
+const CATCH_UP_BLOCK: Duration = Duration::from_millis(10);
 
 /// One reader's outstanding read, and the estimates that size the next one.
 #[derive(Debug)]
@@ -274,7 +277,8 @@ impl Consumer {
         if reader.fetch.watch.is_reading() {
             let entries = entries.map(|batch| reader.entries_in(batch));
             reader.fetch.watch.on_read(entries.into_iter().flatten());
-        } else {
+        } else if !reader.is_reading_catch_up() {
+            // After a read of one retry stream, the watch must continue its round, or it would never reach the other streams.
             reader.fetch.watch.on_other_read(found > 0);
         }
         // If the reply has `COUNT` entries, one stream may have more.
@@ -294,9 +298,7 @@ impl Consumer {
             (_, false) => Backlog::CaughtUp,
             (false, true) => Backlog::Idle,
         };
-        if !found {
-            reader.end_catch_up();
-        }
+        reader.end_catch_up(found);
     }
 
     /// Handles a lost reply on the read connection. Any entries that the read took are orphaned.
@@ -345,7 +347,8 @@ impl Reader {
 
     /// The `BLOCK` time of a read, which never outlasts the lease.
     pub(super) fn block_ms(&self, cx: &Cx<'_>) -> u32 {
-        let block = cx.config.timing.block;
+        let block =
+            if self.is_catching_up() { CATCH_UP_BLOCK.min(cx.config.timing.block) } else { cx.config.timing.block };
         let block = self.lease_left(cx.now.mono).map_or(block, |left| block.min(left));
         u32::try_from(block.as_millis()).unwrap_or(u32::MAX).max(1)
     }

@@ -2,6 +2,9 @@
 //!
 //! `flota drain --move` can put a group's backlog into the retry stream, while newer messages of the same keys arrive in
 //! the partition. Reading both at once would interleave them.
+//!
+//! Only a read of the retry stream alone shows that it is empty. Such reads take turns with each other and with the usual reads,
+//! so that one partition's backlog does not take all credit.
 
 use alloc::collections::BTreeSet;
 
@@ -9,6 +12,7 @@ use super::{Reader, is_retry_stream};
 use crate::effect::Cx;
 use crate::key::Key;
 use crate::machine::consumer::Consumer;
+use crate::mutant::Mutant;
 use crate::op::Order;
 
 /// The retry streams that hold back their partitions.
@@ -17,6 +21,8 @@ pub(super) struct CatchUp {
     streams: BTreeSet<u16>,
     /// The stream that the outstanding read is for.
     reading: Option<u16>,
+    /// The stream and the number of the last such read that found entries.
+    last: (u16, u64),
 }
 
 impl Consumer {
@@ -50,23 +56,39 @@ impl Reader {
             && self.streams.exists(retries)
     }
 
+    pub(in crate::machine::consumer) fn is_catching_up(&self) -> bool {
+        let streams = self.leases.iter().flat_map(|leases| &leases.catch_up.streams);
+        streams.copied().any(|stream| self.may_read(stream) && self.streams.exists(stream))
+    }
+
+    pub(in crate::machine::consumer) fn is_reading_catch_up(&self) -> bool {
+        self.leases.as_ref().is_some_and(|leases| leases.catch_up.reading.is_some())
+    }
+
     /// The retry stream that the next read must be for, if any. Must be called before every read.
-    pub(in crate::machine::consumer) fn next_catch_up(&mut self) -> Option<Key> {
-        let mut streams = core::mem::take(&mut self.leases.as_mut()?.catch_up.streams);
+    pub(in crate::machine::consumer) fn next_catch_up(&mut self, cx: &Cx<'_>) -> Option<Key> {
+        let CatchUp { mut streams, last, .. } = core::mem::take(&mut self.leases.as_mut()?.catch_up);
         // A deleted stream that reappears must not hold back a partition that is being read by then.
         streams.retain(|stream| self.streams.exists(*stream));
-        let reading = streams.iter().copied().find(|stream| self.may_read(*stream));
-        self.leases.as_mut()?.catch_up = CatchUp { streams, reading };
+        let last = if cx.mutant(Mutant::CatchUpHoardsCredit) { (0, 0) } else { last };
+        let mut in_turn = streams.range(last.0..).filter(|stream| **stream != last.0).chain(&streams).copied();
+        let reading =
+            in_turn.find(|stream| self.may_read(*stream)).filter(|_| last.1 == 0 || self.fetch.last_read() != last.1);
+        self.leases.as_mut()?.catch_up = CatchUp { streams, reading, last };
         self.streams.key(reading?).cloned()
     }
 
-    /// Releases the partition if the read that found nothing was for its retry stream.
-    pub(in crate::machine::consumer) fn end_catch_up(&mut self) {
+    /// Releases the partition if the last read was for its retry stream, and has not `found` entries.
+    pub(in crate::machine::consumer) fn end_catch_up(&mut self, found: bool) {
         if let Some(leases) = &mut self.leases
             && let Some(stream) = leases.catch_up.reading.take()
         {
-            leases.catch_up.streams.remove(&stream);
-            self.fetch.restart();
+            if found {
+                leases.catch_up.last = (stream, self.fetch.last_read());
+            } else {
+                leases.catch_up.streams.remove(&stream);
+                self.fetch.restart();
+            }
         }
     }
 }

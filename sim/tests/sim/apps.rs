@@ -14,6 +14,7 @@ mod faults;
 mod grace;
 mod history;
 mod java;
+mod order;
 mod reports;
 mod tasks;
 mod time;

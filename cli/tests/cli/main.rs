@@ -45,6 +45,7 @@ mod manual;
 mod messages;
 mod namespace;
 mod no_broadcast;
+mod order;
 mod outages;
 mod partitions;
 mod pid_one;

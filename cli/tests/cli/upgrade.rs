@@ -228,6 +228,16 @@ fn a_mixed_fleet_loses_no_message_of_leased_partitions() {
 }
 
 #[test]
+fn the_workers_of_a_release_obey_the_hold_of_a_drain() {
+    for_each_release(|released| {
+        // Workers before the job controls do not read a moved backlog first.
+        if Command::new(released).args(["job", "--help"]).output().unwrap().status.success() {
+            crate::order::drain_under(&[released, CURRENT]);
+        }
+    });
+}
+
+#[test]
 fn a_mixed_fleet_loses_no_message_of_a_list_queue() {
     for_each_release(|released| run_mixed_fleet(released, "push mail", "pop mail"));
 }

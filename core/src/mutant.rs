@@ -313,6 +313,7 @@ mutants! {
     OnlySourceHeld, "only-source-held", "a drain holds an ordered group only on the draining broker";
     SourceNotHeld, "source-not-held", "a drain moves an ordered backlog while a consumer still owns its partition";
     BacklogsUnmerged, "backlogs-unmerged", "a drain leaves a moved backlog behind the whole backlog of its target";
+    OwnLockPostpones, "own-lock-postpones", "a moved message that finds its own deduplication lock is overtaken";
     HoldKept, "hold-kept", "a drain does not release the groups that it has held";
     ReorderingForgotten, "reordering-forgotten", "a repeated drain does not restore the order of what was moved earlier";
     BacklogSkipsHome, "backlog-skips-home", "a drain moves a backlog to a key's latest broker, past one that has newer messages";

@@ -357,6 +357,7 @@ impl Consumers {
             }
             let verdict = if redelivery == Redelivery::ViaBroker { verdict } else { Verdict::Release { started } };
             consumer.unlock_if_dead(id, &held, &verdict);
+            consumer.unlock_if_released(id, &held, &verdict);
             consumer.note_verdict(id, &verdict);
             consumer.settle(id, &mut held, verdict, confirm, cx);
             if queue.is_some() {

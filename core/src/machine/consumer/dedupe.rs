@@ -12,6 +12,9 @@
 //! A lock lasts for `claim_idle` and is renewed together with the entry. If the consumer dies, the lock expires, and
 //! one of the copies is delivered again.
 //!
+//! A message that a drain has moved counts as another copy, and may find its own lock. In an ordered group it must not be
+//! overtaken, so a release frees the lock. After a crash, the message's partition waits until the lock would expire.
+//!
 //! There are two record brokers because the usual cause of a duplicate is an unavailable broker. If that was the first
 //! record broker, the second takes its place. A message that cannot be looked up is delivered, because handling it
 //! twice is better than never.
@@ -41,7 +44,7 @@ use crate::id::DeliveryId;
 use crate::key;
 use crate::mutant::Mutant;
 use crate::name::{MessageId, fnv1a};
-use crate::op::Verdict;
+use crate::op::{Order, Verdict};
 use crate::output::Delivery;
 use crate::reply::Reply;
 use crate::script::Script;
@@ -53,6 +56,8 @@ use crate::topic::stored::stored_ms;
 
 /// The most message ids in one script.
 const BATCH_IDS: usize = 500;
+/// The interval at which a moved message of an ordered group looks for a lock again.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// The script's answer for an id that a full broker could not record.
 const NOT_RECORDED: i64 = -2;
 
@@ -64,6 +69,8 @@ pub(super) struct Dedupe {
     sequence: u64,
     /// Held-back messages whose lookup has not been sent.
     fresh: Vec<Position>,
+    /// Those that are to be looked up again, each with the time.
+    waiting: Vec<(Mono, Position)>,
     /// From when lookups are sent. `None` until the first message needs one.
     looks_up_from: Option<Mono>,
     /// Outstanding lookups by number, each with the record broker's reader and the messages.
@@ -92,6 +99,19 @@ struct Check {
     /// because two copies may each have locked the id on one of the two brokers.
     elsewhere_ms: Option<u64>,
     done: bool,
+    /// When the last reply arrived, and when the first lock that was found should have expired.
+    answered_at: Mono,
+    locked_until: Option<Mono>,
+}
+
+impl Check {
+    /// When to look again, if the lock that was found may be the message's own, from before a drain moved it.
+    fn next_lookup(&self) -> Option<Mono> {
+        let is_moved = self.delivery.batch.field(self.delivery.index as usize, b"origin").is_some();
+        let is_locked = !self.done && self.elsewhere_ms.is_some_and(|ms| ms > 0);
+        let may_be_own = is_moved && is_locked && Some(self.answered_at) <= self.locked_until;
+        may_be_own.then(|| self.answered_at + LOOK_AGAIN)
+    }
 }
 
 const NOT_SENT: u8 = u8::MAX;
@@ -133,6 +153,8 @@ impl Dedupe {
             best: u32::MAX,
             elsewhere_ms: None,
             done: false,
+            answered_at: Mono(0),
+            locked_until: None,
         };
         self.held_back.insert(position, check);
         self.fresh.extend(message.map(|_| position));
@@ -174,6 +196,8 @@ impl Consumer {
     /// Holds back a message that was just read, if it must wait for deduplication. Returns whether it must.
     pub(super) fn hold_back(&mut self, delivery: &Delivery, at: u32, stream: u16, cx: &Cx<'_>) -> bool {
         let (Some(dedupe), Some(reader)) = (&mut self.dedupe, self.readers.get(at)) else { return false };
+        // A moved message in the retry stream must stay ahead of the newer ones in the partition.
+        let stream = if self.spec.order == Order::None { stream } else { stream & !1 };
         !cx.mutant(Mutant::CopiesUnasked)
             && dedupe.hold_back(delivery, (at, stream), reader.session.identity().copy_id(), self.has_named_tasks)
     }
@@ -209,6 +233,17 @@ impl Consumer {
         }
     }
 
+    /// Frees the id of a message that an ordered group releases, because a drain may move it next.
+    pub(super) fn unlock_if_released(&mut self, id: DeliveryId, held: &Held, verdict: &Verdict) {
+        if let Some(dedupe) = &mut self.dedupe
+            && self.spec.order != Order::None
+            && matches!(verdict, Verdict::Release { .. })
+            && !held.fenced
+        {
+            dedupe.unlock(id);
+        }
+    }
+
     /// Queues the record update for a verdict.
     #[inline]
     pub(super) fn note_verdict(&mut self, id: DeliveryId, verdict: &Verdict) {
@@ -229,6 +264,7 @@ impl Consumer {
     /// connection attempt is under way.
     pub(super) fn flush_dedupe(&mut self, is_connecting: bool, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(dedupe) = &mut self.dedupe else { return };
+        dedupe.fresh.extend(dedupe.waiting.extract_if(.., |(at, _)| *at <= cx.now.mono).map(|(_, position)| position));
         let waits_until = dedupe.lookups_wait_until(is_connecting, cx);
         let fresh = if waits_until.is_some() { Vec::new() } else { core::mem::take(&mut dedupe.fresh) };
         let to_record = core::mem::take(&mut dedupe.to_record);
@@ -316,6 +352,10 @@ impl Consumer {
                 && (check.best == at || check.elsewhere_ms.is_none())
             {
                 check.elsewhere_ms = Some(ms);
+                check.answered_at = cx.now.mono;
+                if ms > 0 {
+                    check.locked_until.get_or_insert(cx.now.mono + Duration::from_millis(ms) + LOOK_AGAIN);
+                }
             }
             if check.awaited == 0 {
                 self.pass_decided(position, deliveries, cx);
@@ -339,9 +379,15 @@ impl Consumer {
         let (at, stream, _) = position;
         loop {
             let Some(dedupe) = &mut self.dedupe else { return };
-            let mut waiting = dedupe.held_back.range((at, stream, 0)..=(at, stream, u64::MAX));
-            let Some((first, Check { awaited: 0, .. })) = waiting.next() else { return };
-            let first = *first;
+            let mut waiting = dedupe.held_back.range_mut((at, stream, 0)..=(at, stream, u64::MAX));
+            let Some((&first, check @ Check { awaited: 0, .. })) = waiting.next() else { return };
+            let may_wait =
+                self.spec.order != Order::None && self.stop.is_none() && !cx.mutant(Mutant::OwnLockPostpones);
+            if let Some(time) = check.next_lookup().filter(|_| may_wait) {
+                (check.awaited, check.elsewhere_ms) = (NOT_SENT, None);
+                dedupe.waiting.push((time, first));
+                return self.plan(time, Task::Flush, cx);
+            }
             let Some(check) = dedupe.held_back.remove(&first) else { return };
             self.decide(check, deliveries, cx);
         }

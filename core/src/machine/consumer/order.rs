@@ -294,6 +294,7 @@ impl Consumer {
             let was_retrying = held.location == Location::AwaitingRetry;
             // A waiting retry already has the count of its next delivery.
             let verdict = Verdict::Release { started: false };
+            self.unlock_if_released(id, &held, &verdict);
             self.note_verdict(id, &verdict);
             self.settle(id, &mut held, verdict, false, cx);
             if was_retrying {

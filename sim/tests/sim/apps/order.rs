@@ -89,6 +89,20 @@ fn keys_stay_in_order_when_a_broker_joins_during_a_drain() {
     check(seeds(), join_during_drain).unwrap();
 }
 
+/// The worker dies with its deduplication locks, just before its messages are moved.
+fn crash_before_move(seed: u64) -> Apps {
+    let (drains, steps) =
+        (vec![Drain { at_ms: 15_000, broker: 0, how: How::Move }], vec![(34_000, Step::Kill("worker", 0, SECOND))]);
+    let plan =
+        Plan { brokers: 2, workers: 1, has_controls: true, handler_ms: 3_000, drains, steps, ..Plan::behind(seed) };
+    fleet(plan, |_, ledger| ledger.check_no_reports())
+}
+
+#[test]
+fn a_moved_message_keeps_its_place_while_its_own_lock_expires() {
+    check(0..2, crash_before_move).unwrap();
+}
+
 fn interrupted(seed: u64) -> Apps {
     let drains = vec![Drain { at_ms: 15_000, broker: 0, how: How::Interrupted }];
     fleet(Plan { brokers: 2, drains, ..Plan::behind(seed) }, |_, ledger| ledger.check_no_reports())
@@ -134,7 +148,7 @@ fn unequal_shares(seed: u64) -> Apps {
             sleep(Duration::from_millis(env.random() % 1_000)).await;
             HandlerResult::Ok(())
         };
-        client.topic("payments").partitions(3).group("ledger").order(Order::Key).concurrency(8).run(&handle).await
+        client.topic("payments").partitions(3).group("ledger").order(Order::Key).concurrency(32).run(&handle).await
     };
     Apps::new(seed).brokers(2).service("worker", 2, worker).test(async move |client, env| {
         sleep(5 * SECOND).await;
@@ -304,6 +318,7 @@ mod mutants {
         assert_caught(Mutant::OnlySourceHeld, plain_drain, "not held in time");
         assert_caught(Mutant::SourceNotHeld, plain_drain, "order_at_risk");
         assert_caught(Mutant::BacklogsUnmerged, long_backlog, "paused for");
+        assert_caught(Mutant::OwnLockPostpones, crash_before_move, BROKEN);
         assert_caught(Mutant::HoldKept, plain_drain, "an interrupted drain");
         assert_caught(Mutant::ReorderingForgotten, interrupted, BROKEN);
         assert_caught(Mutant::BacklogSkipsHome, join_during_drain, BROKEN);

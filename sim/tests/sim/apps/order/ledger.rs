@@ -8,21 +8,23 @@ use flota_core::driver::app::Job;
 
 use super::plan::Plan;
 
-/// Within this time of a drain's start, a producer may not have noticed it.
-const UNNOTICED_MS: u64 = 18_000;
+/// Within this time of a drain's mark, a producer may not have noticed it.
+const UNNOTICED_MS: u64 = 12_000;
 
 #[derive(Clone, Default)]
 pub(super) struct Ledger(Arc<Mutex<Entries>>);
 
 #[derive(Default)]
 pub(super) struct Entries {
-    /// In the order in which the sends began. The index is the payload.
+    /// In the order in which the sends began. The payload of the first is `m0`.
     pub(super) messages: Vec<Entry>,
     /// The time and the text of each `order_at_risk`.
     pub(super) reports: Vec<(u64, String)>,
     /// The brokers that were drained, and those that have stored a message.
     pub(super) drained: BTreeSet<u32>,
     pub(super) used: BTreeSet<String>,
+    /// The earliest and the latest time at which each drain has marked its broker.
+    pub(super) marks: Vec<(u64, u64)>,
     /// The message that blocks its key.
     pub(super) stuck: Option<usize>,
 }
@@ -73,7 +75,7 @@ impl Ledger {
         let until_ms = entries.reports.first().map_or(u64::MAX, |(at_ms, _)| at_ms - 1_000);
         for (number, later) in confirmed(&entries).filter(|_| plan.is_ordered) {
             let is_unnoticed =
-                plan.drains.iter().any(|of| (of.at_ms..of.at_ms + UNNOTICED_MS).contains(&later.began_ms));
+                entries.marks.iter().any(|(from_ms, at_ms)| (*from_ms..at_ms + UNNOTICED_MS).contains(&later.began_ms));
             let is_earlier = |entry: &Entry| {
                 let is_confirmed = entry.confirmed_ms < Some(later.began_ms);
                 entry.producer == later.producer
@@ -84,7 +86,7 @@ impl Ledger {
                 for group in (0..plan.ordered_groups()).filter(|group| later.started_ms[*group] < Some(until_ms)) {
                     assert!(
                         earlier.finished_ms[group] <= later.started_ms[group],
-                        "group {group} started {number} when {at} was not finished:\n{earlier:?}\n{later:?}\n{plan:?}"
+                        "group {group} started m{number} when m{at} was not finished:\n{earlier:?}\n{later:?}\n{plan:?}"
                     );
                 }
             }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use flota_core::driver::app::{Client, Endpoint, Error, HandlerResult};
 use flota_core::driver::on_stop::{Host, Obstacle, StopDrain, Verdict};
-use flota_core::driver::{Admin, KeySpace};
+use flota_core::driver::{Admin, Drain, KeySpace};
 use flota_sim::apps::Env;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -27,10 +27,28 @@ pub(super) async fn run(plan: Arc<Plan>, ledger: Ledger, client: Client, env: En
         sleep(Duration::from_millis(drain.at_ms.saturating_sub(now_ms(&env)))).await;
         let address: Endpoint = format!("10.1.0.{}:6379", drain.broker).parse()?;
         let mut interruptions = if drain.how == How::Interrupted { 8 } else { 0 };
+        let mut is_marked = false;
+        let mut on_marked = |at_ms| {
+            if !std::mem::replace(&mut is_marked, true) {
+                ledger.lock().marks.push((drain.at_ms, at_ms));
+            }
+        };
         loop {
             let is_empty = match drain.how {
-                How::OnStop => on_stop(&client, &address).await,
-                how => by_hand(&client.admin(), &address, how, &mut interruptions, &env).await.unwrap_or(false),
+                How::OnStop => {
+                    on_marked(now_ms(&env) + 5_500);
+                    on_stop(&client, &address).await
+                }
+                how => {
+                    let admin = client.admin();
+                    let begun = if how == How::Wait {
+                        admin.drain(&address).await
+                    } else {
+                        admin.drain_to_move(&address).await
+                    }?;
+                    on_marked(now_ms(&env));
+                    by_hand(&begun, how, &mut interruptions, &env).await.unwrap_or(false)
+                }
             };
             if is_empty {
                 break;
@@ -44,14 +62,7 @@ pub(super) async fn run(plan: Arc<Plan>, ledger: Ledger, client: Client, env: En
 }
 
 /// Returns false if it was interrupted.
-async fn by_hand(
-    admin: &Admin,
-    address: &Endpoint,
-    how: How,
-    interruptions: &mut u32,
-    env: &Env,
-) -> Result<bool, Error> {
-    let drain = if how == How::Wait { admin.drain(address).await? } else { admin.drain_to_move(address).await? };
+async fn by_hand(drain: &Drain, how: How, interruptions: &mut u32, env: &Env) -> Result<bool, Error> {
     loop {
         let now = drain.look_and_finish().await?;
         if now.is_empty() {

@@ -51,7 +51,7 @@ pub(super) async fn produce(plan: Arc<Plan>, ledger: Ledger, client: Client, env
                 messages.push(entry);
                 messages.len() - 1
             };
-            let message = Message::new(number.to_string()).key_str(&entry.key.to_string());
+            let message = Message::new(format!("m{number}")).key_str(&entry.key.to_string());
             let stored = topic.send(message.header("tenant", (entry.key % 3).to_string())).await.unwrap();
             let address =
                 client.fleet().iter().find(|broker| broker.id == stored.broker).map(|it| it.address.to_string());
@@ -106,7 +106,7 @@ pub(super) async fn work(plan: Arc<Plan>, ledger: Ledger, client: Client, env: E
 }
 
 async fn handle(job: Job, group: usize, plan: Arc<Plan>, ledger: Ledger, env: Env) -> Verdict {
-    let number: usize = job.text().unwrap().parse().unwrap();
+    let number: usize = job.text().unwrap()[1..].parse().unwrap();
     let is_stuck = {
         let mut entries = ledger.lock();
         entries.messages[number].start(&job, group, now_ms(&env));

@@ -318,6 +318,8 @@ mutants! {
     ReorderingForgotten, "reordering-forgotten", "a repeated drain does not restore the order of what was moved earlier";
     BacklogSkipsHome, "backlog-skips-home", "a drain moves a backlog to a key's latest broker, past one that has newer messages";
     OvertakingUnreported, "overtaking-unreported", "a drain does not report that a group has read newer messages elsewhere";
+    OverlapUnreported, "overlap-unreported", "a drain does not report that its keys may go on to a broker that drains too";
+    AbsentGroupUnreported, "absent-group-unreported", "the drain of a new broker overlooks an ordered group that has not run since the join";
 }
 
 /// A part of Flota whose mutants need their own kind of simulation.

@@ -257,6 +257,26 @@ fn a_drain_that_moves_nothing_reports_the_risk() {
     check(0..3, drain_without_move).unwrap();
 }
 
+/// Keys go from the first broker to the second, which is draining by the time that their backlog is moved.
+fn two_drains(seed: u64) -> Apps {
+    let drain = |at_ms, broker| Drain { at_ms, broker, how: How::Move };
+    let plan = Plan { brokers: 3, drains: vec![drain(15_000, 0), drain(31_000, 1)], ..Plan::behind(seed) };
+    fleet(plan, |_, ledger| ledger.check_reported("another broker is draining too"))
+}
+
+/// Only one of two groups has run since the join, so the backlog is copied to the retry streams of the other.
+fn absent_since_join(seed: u64) -> Apps {
+    let (steps, drains) = (vec![(12_000, Step::Join(1))], vec![Drain { at_ms: 30_000, broker: 1, how: How::Move }]);
+    let plan = Plan { steps, drains, companion: Companion::Late, handler_ms: 20, end_ms: 60_000, ..Plan::behind(seed) };
+    fleet(plan, |_, ledger| ledger.check_reported("a recent join"))
+}
+
+#[test]
+fn a_drain_reports_an_overlap_with_another_drain_or_with_a_join() {
+    check(0..2, two_drains).unwrap();
+    check(0..2, absent_since_join).unwrap();
+}
+
 #[test]
 fn producers_and_consumers_report_the_keys_of_a_failed_broker() {
     let plan = Plan { brokers: 2, steps: vec![(20_000, Step::Crash(0, 20 * SECOND))], ..Plan::behind(0) };
@@ -323,6 +343,8 @@ mod mutants {
         assert_caught(Mutant::ReorderingForgotten, interrupted, BROKEN);
         assert_caught(Mutant::BacklogSkipsHome, join_during_drain, BROKEN);
         assert_caught(Mutant::OvertakingUnreported, drain_without_move, BROKEN);
+        assert_caught(Mutant::OverlapUnreported, two_drains, BROKEN);
+        assert_caught(Mutant::AbsentGroupUnreported, absent_since_join, BROKEN);
     }
 
     #[test]

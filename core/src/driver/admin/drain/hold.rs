@@ -81,11 +81,6 @@ impl Holds {
         core::mem::take(&mut self.is_awaited)
     }
 
-    /// Whether messages that are moved to the group's retry streams may overtake older ones.
-    pub(super) fn has_older_elsewhere(&mut self, topic: &str, group: &str) -> bool {
-        self.get(topic, group).is_some_and(|hold| hold.has_older_elsewhere())
-    }
-
     fn get(&mut self, topic: &str, group: &str) -> Option<&mut Hold> {
         self.groups.get_mut(&(topic.into(), group.into()))
     }
@@ -123,6 +118,8 @@ struct Review<'a> {
     marked_age_ms: Option<i64>,
     /// The age of the newest message that may be on an older store although its key has moved to the source, by broker.
     cutoff_ages_ms: Vec<Option<i64>>,
+    /// The age of each other broker's mark.
+    other_marks_ms: Vec<Option<i64>>,
 }
 
 impl Drain {
@@ -167,6 +164,24 @@ impl Drain {
             review.release(topic, group).await
         };
         join_all(held.iter().map(release).collect()).await.into_iter().collect()
+    }
+
+    /// Whether messages that are moved to the group's retry streams may overtake older ones.
+    pub(super) async fn has_older_elsewhere(&self, topic: &str, group: &str) -> Result<bool, Error> {
+        let known = self.holds.lock().get(topic, group).filter(|of| !of.is_free()).map(|of| of.has_older_elsewhere());
+        if let Some(has_older) = known {
+            return Ok(has_older);
+        }
+        // An ordered group that has not run since this broker joined has a lease only on the older ones.
+        let review = Review::new(self).await?;
+        for (other, age_ms) in review.others.iter().zip(review.cutoff_ages_ms) {
+            let Some(age_ms) = age_ms.filter(|_| !self.is_mutant(Mutant::AbsentGroupUnreported)) else { continue };
+            let progress = other.progress(topic, group).await.unwrap_or_default();
+            if progress.iter().filter_map(|of| of.oldest).any(|oldest| oldest.age_ms >= age_ms) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(super) fn warn_of_order(&self, topic: &str, group: &str, cause: &str) {
@@ -220,21 +235,19 @@ impl<'a> Review<'a> {
     async fn new(drain: &'a Drain) -> Result<Self, Error> {
         let (source, mut others) = (drain.source().await?, drain.admin.ready_in(&drain.admin.client.fleet()));
         others.retain(|broker| broker.info.id != source.info.id);
-        let (marked_at_ms, (store, now_ms, birth)) = (source.marked_at_ms().await?, source.birth().await?);
-        let births = join_all(others.iter().map(Broker::birth).collect()).await;
-        let births: Vec<Option<Birth>> =
-            births.into_iter().map(|result| result.ok().map(|(.., birth)| birth)).collect();
+        let (store, birth, marked_age_ms) = source.times().await?;
+        let times = join_all(others.iter().map(Broker::times).collect()).await.into_iter();
+        let (births, other_marks_ms): (Vec<Option<Birth>>, _) =
+            times.map(|result| result.map_or((None, None), |(_, birth, age_ms)| (Some(birth), age_ms))).unzip();
         let cutoff_age_ms = birth.cutoff_ms(births.iter().flatten().copied().fold(birth, Birth::min)).saturating_neg();
         let cutoff_ages_ms =
             births.iter().map(|other| other.filter(|of| birth.is_after(*of)).map(|_| cutoff_age_ms)).collect();
-        let marked_age_ms = marked_at_ms.map(|ms| i64::try_from(now_ms.saturating_sub(ms)).unwrap_or(i64::MAX));
-        Ok(Self { drain, source, others, store, marked_age_ms, cutoff_ages_ms })
+        Ok(Self { drain, source, others, store, marked_age_ms, cutoff_ages_ms, other_marks_ms })
     }
 
     async fn group(&self, topic: &str, group: &str, now: Mono) -> Result<(), Error> {
         let (drain, progress) = (self.drain, self.source.progress(topic, group).await?);
-        let is_known = self.marked_age_ms.is_some_and(|ms| ms.unsigned_abs() >= HEARD.as_secs() * 1_000);
-        let is_quiet = is_known || drain.has_disconnected.load(Ordering::Relaxed);
+        let is_quiet = self.marked_age_ms.is_some_and(is_noticed) || drain.has_disconnected.load(Ordering::Relaxed);
         let (is_sorted, may_hold) = (!drain.unordered.lock().delays(topic), drain.holds.lock().may_hold);
         let facts = Facts { now, is_quiet, is_sorted, may_hold };
         let action = drain.holds.lock().get(topic, group).map_or(Action::None, |hold| hold.review(&progress, facts));
@@ -258,7 +271,8 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Reports a group that has overtaken its backlog. Returns whether an older store has messages that must precede it.
+    /// Reports a group that has overtaken its backlog, or whose keys may go on to a broker that drains too and so cannot take that
+    /// backlog. Returns whether an older store has messages that must precede it.
     async fn compare(&self, topic: &str, group: &str, progress: &[Progress], may_hold: bool) -> bool {
         let Some(marked_age_ms) = self.marked_age_ms.filter(|_| progress.iter().any(|of| of.oldest.is_some())) else {
             return false;
@@ -272,6 +286,15 @@ impl<'a> Review<'a> {
             let cause =
                 if may_hold { "it was not held in time" } else { "the drain does not move its backlog (--move)" };
             self.drain.warn_of_order(topic, group, cause);
+        }
+        let mut leaving = self.others.iter().zip(&self.other_marks_ms).zip(&replies);
+        let overlaps = leaving.any(|((other, mark_ms), elsewhere)| {
+            let has_backlog = policy::has_older(progress, elsewhere, i64::MIN);
+            mark_ms.map_or(other.info.leaving && has_backlog, |age_ms| has_backlog || !is_noticed(age_ms))
+        });
+        let is_held = self.drain.holds.lock().get(topic, group).is_some_and(|hold| hold.is_placed());
+        if overlaps && is_held && !self.drain.is_mutant(Mutant::OverlapUnreported) {
+            self.drain.warn_of_order(topic, group, "another broker is draining too");
         }
         let mut cutoffs = replies.iter().zip(&self.cutoff_ages_ms);
         cutoffs.any(|(elsewhere, age_ms)| age_ms.is_some_and(|age_ms| policy::has_older(progress, elsewhere, age_ms)))
@@ -305,12 +328,17 @@ impl<'a> Review<'a> {
     }
 }
 
+/// Whether every producer knows of a mark of this age.
+fn is_noticed(age_ms: i64) -> bool {
+    age_ms.unsigned_abs() >= HEARD.as_secs() * 1_000
+}
+
 impl Broker {
-    /// The store id, the server's time, and the store's birth on a clock that reads 0 now.
-    async fn birth(&self) -> Result<(String, u64, Birth), Error> {
-        let (store, now_ms) = (self.store().await?, self.now_ms().await?);
+    /// The store id, the store's birth on a clock that reads 0 now, and the age of its mark.
+    async fn times(&self) -> Result<(String, Birth, Option<i64>), Error> {
+        let (marked_at_ms, store, now_ms) = (self.marked_at_ms().await?, self.store().await?, self.now_ms().await?);
         let birth = Birth::of(&store, i64::try_from(now_ms).unwrap_or(i64::MAX), 0);
-        Ok((store, now_ms, birth))
+        Ok((store, birth, marked_at_ms.map(|ms| i64::try_from(now_ms.saturating_sub(ms)).unwrap_or(i64::MAX))))
     }
 
     /// Empty unless the group may be ordered. A group whose keys cannot be read is drained like any other.

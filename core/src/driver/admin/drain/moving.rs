@@ -114,7 +114,8 @@ impl Drain {
         super::tracked::copy_marks(source, &targets, &inventory.marks).await?;
         let courier = Courier::new(self, source, settings, targets);
         let budget = BUDGET.saturating_add(inventory.cost.saturating_mul(BUDGET_PER_KEY));
-        let mut mover = Mover { drain: self, selection, source, store, settings, courier, budget };
+        let mut mover =
+            Mover { drain: self, selection, source, store, settings, courier, budget, compared: BTreeSet::new() };
         for (name, topic) in &inventory.topics {
             mover.courier.begin(name);
             let result = mover.topic(name, topic, now_ms).await;
@@ -145,6 +146,8 @@ struct Mover<'a> {
     settings: &'a Settings,
     courier: Courier<'a>,
     budget: u64,
+    /// The retry streams for which the other brokers have been searched for older messages.
+    compared: BTreeSet<Key>,
 }
 
 /// The groups of one partition whose backlog is moved.
@@ -286,7 +289,8 @@ impl Mover<'_> {
         }
         for (group, items) in by_group {
             if items.iter().any(|item| item.key().is_some())
-                && self.drain.holds.lock().has_older_elsewhere(partition.topic, &group)
+                && self.compared.insert(partition.retry_stream(&group))
+                && self.drain.has_older_elsewhere(partition.topic, &group).await?
             {
                 self.drain.warn_of_order(partition.topic, &group, "the drain overlaps another drain or a recent join");
             }

@@ -74,7 +74,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "55e424e9cccb350acb70c6f88a617c39b36885a2", // Failures
     "d8457482233fb4c7702c4c1dedfb0a5dc5000c15", // HandledGet
     "c1eb5addba9fcf8bfa2894200d322a071247e80d", // HandledPut
-    "472d724091ff079bfff15d9a57f62973392da63b", // Hold
+    "25ffe307c75e13cef2827fd66c445f09856ee434", // Hold
     "53e476548e915d3776eef3276a82df517a574a4d", // JobsPage
     "439fdb489fe4a53a471efeb1c1e99fefc88c8035", // Lag
     "ccda9bd2f542f72bc4e8bfc1efe1ac628256f6ae", // LastBefore

@@ -25,8 +25,8 @@ if ttl == 0 then
   return { 0, is_shared, {} }
 end
 
-local count = math.max(n(redis.call('HGET', KEYS[5], 'partitions')), n(redis.call('HGET', KEYS[1], 'parts')), n(ARGV[3]), #own)
-count = math.min(math.floor(count), 1000)
+local count = math.max(n(redis.call('HGET', KEYS[5], 'partitions')), n(redis.call('HGET', KEYS[1], 'parts')))
+count = math.min(math.floor(math.max(count, n(ARGV[3]), #own)), 1000)
 local is_new = #own < count
 if is_new or n(redis.call('ZSCORE', KEYS[3], name .. 1)) < now + ttl - 5000 then
   for i = 1, count do

@@ -5,8 +5,8 @@ pub(crate) mod expires;
 #[doc(hidden)]
 pub mod lease;
 pub(crate) mod partitions;
-#[cfg(feature = "std")]
 pub(crate) mod progress;
+#[cfg(feature = "std")]
 pub(crate) mod record;
 pub(crate) mod registry;
 pub(crate) mod retention;

@@ -41,6 +41,10 @@ pub(crate) fn drain_under(programs: &[&str]) {
     let (servers, ledger) = (Redis::several(2, &[]), Ledger::new());
     let [source, target] = [0, 1].map(|at| ["--broker", &servers[at].address()].map(String::from));
     let fleet = [source.clone(), target.clone()].concat();
+    // The stores are equally old. Otherwise a worker of a release could name the target, and the source would count as new.
+    for (number, server) in servers.iter().enumerate() {
+        server.ask(&["SET", "streaming:mq:store", &format!("00000000-0000-0000-0000-00000000000{number}")]);
+    }
     create_group(&[&servers[0]], "t", "g");
     send(&source, 0..KEYS, 0..80);
     run(&["consume", "t", "-g", "audit", "--max", &(KEYS * 80).to_string(), &source[0], &source[1]], b"").succeeded();

@@ -203,8 +203,11 @@ fn a_pool_costs_little_more_than_separate_handlers() {
     let worker: (_, fn(&Env) -> _) = (1, |_| SECOND / 100);
     let (cost, alone) = backlog(apps(), worker, (1, 20_000), |group, _, _| group.concurrency(32));
     assert_at_most("no pool", cost, 0.15);
-    let (cost, two) = backlog(apps(), worker, (2, 10_000), |group, pool, at| group.pool(pool, 9 - 8 * at).unwrap());
-    assert_at_most("a pool of 2 topics", cost, 0.8);
+    // This cost varies by a quarter between seeds.
+    let weighted = |group: Group, pool: &Pool, at| group.pool(pool, 9 - 8 * at).unwrap();
+    let runs = [1, 2, 3].map(|seed| backlog(Apps::new(seed), worker, (2, 10_000), weighted));
+    assert_at_most("a pool of 2 topics", runs.iter().map(|(cost, _)| cost / 3.0).sum(), 0.8);
+    let two = runs[0].1;
     let (cost, fifty) = backlog(apps(), worker, (50, 800), |group, pool, _| group.pool(pool, 1).unwrap());
     assert_at_most("a pool of 50 topics", cost, 0.52);
     let equal = |group: Group, pool: &Pool, _| group.pool(pool, 1).unwrap();

@@ -301,8 +301,10 @@ fn a_stop_leaves_a_job_with_its_handler_until_that_obeys_returns_or_times_out() 
                     Some(seconds) => tokio::spawn(sleep(seconds * SECOND)).await.map_err(|_| "lost"),
                     None => tokio::spawn(stop).await.map_err(|_| "lost").and(Err("aborted")),
                 });
-                let (log, began) = (Log::default(), Instant::now());
+                // An ordered group first waits for discovery.
+                let (log, began) = (Log::default(), Instant::now() + 2 * SECOND);
                 let deploy = async {
+                    sleep(2 * SECOND).await;
                     client.topic("t").send("x").await.unwrap();
                     sleep(SECOND / 2).await;
                     let log = log.clone();

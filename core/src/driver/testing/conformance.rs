@@ -423,10 +423,12 @@ async fn discovers(host: &impl Host) -> Checked {
 
 async fn idles(host: &impl Host) -> Checked {
     /// Allows for each broker's periodic memory check, and for this check's own calls.
-    const TURNS: u64 = 20;
+    const TURNS: u64 = 24;
     let client = client(host).await?;
     let before = within(host, client.inspect()).await?.map_err(text)?;
-    host.sleep(Duration::from_secs(3)).await;
+    // An alarm that fires early makes the driver spin, but only before a timer.
+    within(host, client.sleep(Duration::from_secs(1))).await?.map_err(text)?;
+    host.sleep(Duration::from_secs(2)).await;
     let after = within(host, client.inspect()).await?.map_err(text)?;
     let turns = after.turns - before.turns;
     ensure(turns <= TURNS, || format!("the idle driver was polled {turns} times in 3 s; the limit is {TURNS}"))

@@ -83,6 +83,7 @@ use crate::output::Event;
 use crate::output::{Closed, Output, Unready, WaitReason};
 use crate::reply::Reply;
 use crate::rng::Seed;
+use crate::session::discovered_at;
 use crate::stats::Stats;
 use crate::time::{Mono, Now};
 use crate::timers::Timers;
@@ -212,6 +213,7 @@ impl Engine {
         let is_strict = config.placement == config::Placement::Strict;
         let one_of_a_key = is_strict && !config.is_mutant(Mutant::StrictPipelined);
         let announcer = config.announce.clone().map(|what| Announcer::new(what, announce_port, &mut timers));
+        let discovered_at = discovered_at(&config, now.mono);
         let mut engine = Self {
             key_prefix,
             now,
@@ -235,7 +237,7 @@ impl Engine {
             producer: Producer::new(seed, &client_name(service, who.0), one_of_a_key, &mut timers),
             broadcasts: Broadcasts::new(seed, &consumer_name),
             lists: Lists::new(seed, &consumer_name),
-            consumers: Consumers::new(seed, consumer_name),
+            consumers: Consumers::new(seed, consumer_name, discovered_at),
             announcer,
             bootstrap: bootstrap.map(Box::new),
             stalls,

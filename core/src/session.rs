@@ -22,9 +22,9 @@ mod window;
 
 pub(crate) use agenda::Agenda;
 pub(crate) use balancer::Balancer;
+pub(crate) use birth::{Birth, discovered_at, instant, millis};
 #[cfg(feature = "std")]
-pub(crate) use birth::TOGETHER_MS;
-pub(crate) use birth::{Birth, DISCOVERY, instant, millis};
+pub(crate) use birth::{DISCOVERY, TOGETHER_MS};
 pub(crate) use credit::Credit;
 pub(crate) use identity::{Identity, StoreMatch};
 pub(crate) use ignored::Ignored;

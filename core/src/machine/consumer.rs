@@ -92,6 +92,8 @@ pub(crate) struct Consumers {
     subs: Subscriptions<Consumer, Held>,
     /// The brokers whose first connection attempt has neither succeeded nor failed yet.
     untried: BTreeSet<BrokerId>,
+    /// When this client has listened for long enough to have heard of every broker.
+    discovered_at: Mono,
     jitter: Rng,
     /// `service.incarnation`: the prefix of consumer names, which is unique to this process.
     name: Arc<str>,
@@ -240,9 +242,9 @@ impl Consumers {
     /// The part of the subscription and delivery id space that belongs to topics.
     const PART: u8 = 0;
 
-    pub(crate) fn new(seed: Seed, name: Arc<str>) -> Self {
+    pub(crate) fn new(seed: Seed, name: Arc<str>, discovered_at: Mono) -> Self {
         let (subs, jitter) = (Subscriptions::part(Self::PART), Rng::new(seed, Purpose::Jitter));
-        Self { subs, untried: BTreeSet::new(), jitter, name, subscriptions: 0, outcomes: Vec::new() }
+        Self { subs, untried: BTreeSet::new(), discovered_at, jitter, name, subscriptions: 0, outcomes: Vec::new() }
     }
 
     pub(crate) fn subscribe(
@@ -559,7 +561,7 @@ impl Consumers {
                 if consumer.dirty.all {
                     consumer.merge_moved_readers(deliveries, cx.now.mono);
                 }
-                consumer.drive_leases(!self.untried.is_empty(), deliveries, cx);
+                consumer.drive_leases(!self.untried.is_empty(), self.discovered_at, deliveries, cx);
                 consumer.flush_dedupe(!self.untried.is_empty(), deliveries, cx);
                 consumer.flush(deliveries, cx);
                 consumer.outcomes.move_to(&mut self.outcomes);

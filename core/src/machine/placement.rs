@@ -17,7 +17,7 @@ use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, Table};
 use crate::mutant::Mutant;
 use crate::router::Router;
-use crate::session::{Balancer, Birth, DISCOVERY, millis};
+use crate::session::{Balancer, Birth, discovered_at, millis};
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
@@ -83,8 +83,8 @@ impl BrokerState {
 
 impl Placement {
     pub(crate) fn new(config: &Config, now: Mono) -> Self {
-        let listens = config.discovery.is_some() && !config.is_mutant(Mutant::KeysBeforeDiscovery);
-        Self { homes: Homes::new(if listens { now + DISCOVERY } else { now }), ..Self::default() }
+        let from = if config.is_mutant(Mutant::KeysBeforeDiscovery) { now } else { discovered_at(config, now) };
+        Self { homes: Homes::new(from), ..Self::default() }
     }
 
     /// Adds a member with its address.

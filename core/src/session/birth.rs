@@ -9,6 +9,7 @@
 
 use core::time::Duration;
 
+use crate::config::Config;
 use crate::time::Mono;
 
 /// The part of a store id that follows its birth time. Older releases write random digits there.
@@ -81,6 +82,11 @@ impl Birth {
 
 /// How long a new client needs to hear every broker, at the default announcement interval of one second.
 pub(crate) const DISCOVERY: Duration = Duration::from_millis(1_200);
+
+/// When a client that started at `start` has heard of every broker.
+pub(crate) fn discovered_at(config: &Config, start: Mono) -> Mono {
+    if config.discovery.is_some() { start + DISCOVERY } else { start }
+}
 
 /// A time of the monotonic clock in milliseconds.
 pub(crate) fn millis(at: Mono) -> i64 {

@@ -334,8 +334,14 @@ impl Consumer {
         }
     }
 
-    /// Polls each lease that was woken or whose time has come. `is_connecting` says that a broker has not been tried yet.
-    pub(super) fn drive_leases(&mut self, is_connecting: bool, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
+    /// Polls each lease that was woken or whose time has come. The first two arguments are for the [gates](Self::drive_gates).
+    pub(super) fn drive_leases(
+        &mut self,
+        is_connecting: bool,
+        discovered_at: Mono,
+        deliveries: &mut Deliveries,
+        cx: &mut Cx<'_>,
+    ) {
         if !self.is_exclusive() {
             return;
         }
@@ -357,7 +363,7 @@ impl Consumer {
                 self.drive_lease(at, deliveries, cx);
             }
         }
-        self.drive_gates(is_connecting, deliveries, cx);
+        self.drive_gates(is_connecting, discovered_at, deliveries, cx);
     }
 
     /// Gives up expired leases. This runs before any reply or verdict is processed, because a process that was

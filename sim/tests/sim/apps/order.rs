@@ -207,6 +207,20 @@ fn a_join_waits_for_an_older_broker_that_restarts() {
     fleet(Plan { steps, ..Plan::behind(0) }, |_, ledger| ledger.check_no_reports()).run().unwrap();
 }
 
+#[test]
+fn an_ordered_group_starts_at_once_on_a_client_that_knows_its_fleet() {
+    let apps = Apps::new(0).brokers(2).test(async |client, _| {
+        sleep(5 * SECOND).await;
+        client.topic("payments").send("first").await?;
+        let began = Instant::now();
+        let mut consumer = client.topic("payments").group("ledger").order(Order::Key).subscribe().await?;
+        assert!(consumer.next().await.is_some());
+        assert!(began.elapsed() < SECOND / 2, "the first message came after {:?}", began.elapsed());
+        Ok(())
+    });
+    apps.run().unwrap();
+}
+
 // ---- availability wins ----
 
 /// The messages from `from_ms` on wait for a minute and their own backlog, but not until the fault ends. The risk is

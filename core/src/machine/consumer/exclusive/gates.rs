@@ -21,7 +21,7 @@ use crate::mutant::Mutant;
 use crate::op::Order;
 use crate::reply::Reply;
 use crate::script::Lua;
-use crate::session::{Birth, DISCOVERY, WarningLimit, millis};
+use crate::session::{Birth, WarningLimit, millis};
 use crate::time::Mono;
 use crate::topic::progress::Progress;
 
@@ -87,10 +87,12 @@ impl Consumer {
         Some(Gate::new(cx.now.mono))
     }
 
-    /// Opens the partitions that may be read now, and polls for the others. A broker that `is_connecting` may be an older one.
+    /// Opens the partitions that may be read now, and polls for the others. An older broker may be one that
+    /// `is_connecting`, or one that the client will hear of before `discovered_at`.
     pub(in crate::machine::consumer) fn drive_gates(
         &mut self,
         is_connecting: bool,
+        discovered_at: Mono,
         deliveries: &mut Deliveries,
         cx: &mut Cx<'_>,
     ) {
@@ -98,7 +100,6 @@ impl Consumer {
         if !core::mem::take(&mut self.gates.has_news) && now < next_poll {
             return;
         }
-        let discovered_at = self.since + cx.config.discovery.as_ref().map_or(Duration::ZERO, |_| DISCOVERY);
         let knows_fleet = (!is_connecting && now >= discovered_at) || cx.mutant(Mutant::GateTrustsFirstBroker);
         let stores = self.stores(now);
         for at in self.readers.indices() {

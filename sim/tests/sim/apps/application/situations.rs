@@ -301,7 +301,7 @@ fn a_stop_leaves_a_job_with_its_handler_until_that_obeys_returns_or_times_out() 
                     Some(seconds) => tokio::spawn(sleep(seconds * SECOND)).await.map_err(|_| "lost"),
                     None => tokio::spawn(stop).await.map_err(|_| "lost").and(Err("aborted")),
                 });
-                // An ordered group first waits for discovery.
+                // On a new client, an ordered group first waits for discovery.
                 let (log, began) = (Log::default(), Instant::now() + 2 * SECOND);
                 let deploy = async {
                     sleep(2 * SECOND).await;

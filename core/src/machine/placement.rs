@@ -267,7 +267,7 @@ impl Placement {
             .joined
             .iter()
             .filter(is_late)
-            .map(|broker| (*broker, "to this broker, which was unavailable or found late"));
+            .map(|broker| (*broker, "to this broker, which was unavailable, draining or found late"));
         left.chain(joined).find(|(broker, _)| !changes.handed_over.contains(broker))
     }
 

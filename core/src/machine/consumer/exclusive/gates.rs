@@ -43,7 +43,10 @@ pub(in crate::machine::consumer) struct Gates {
     asked: BTreeMap<u32, Mono>,
     /// The readers that had messages in flight when their broker became unavailable.
     stranded: BTreeSet<u32>,
-    notices: WarningLimit<60>,
+    /// When a partition was last opened, or a hold released.
+    resumed_at: Option<Mono>,
+    join_notices: WarningLimit<60>,
+    hold_notices: WarningLimit<60>,
     warnings: WarningLimit<10>,
 }
 
@@ -152,7 +155,7 @@ impl Consumer {
             }
             match gate.state(now, limits) {
                 State::Open => opened.extend(knows_fleet.then_some(partition)),
-                State::Closed(address, waited) if waited >= NOTABLE && self.gates.notices.admit(now) => {
+                State::Closed(address, waited) if waited >= NOTABLE && self.gates.join_notices.admit(now) => {
                     let message = format!("group {group} of {topic} first handles the older messages on {address}");
                     cx.report(Diagnostic::info("order_waits", message).with_broker(own.clone()));
                 }
@@ -273,12 +276,12 @@ impl Consumer {
         let (Some(note), Some(reader)) = (note, self.readers.get(at)) else { return };
         let (topic, group, now) = (self.spec.topic.name(), &self.spec.group, cx.now.mono);
         let diagnostic = match note {
-            "held" if self.gates.notices.admit(now) => Diagnostic::info(
+            "held" if self.gates.hold_notices.admit(now) => Diagnostic::info(
                 "order_waits",
                 format!("a drain holds group {group} of {topic}, to move older messages first"),
             ),
             "lapsed" if self.gates.warnings.admit(now) => Diagnostic::order_at_risk(format!(
-                "group {group} of {topic} continues, although an interrupted drain has not moved its older messages"
+                "group {group} of {topic} continues, although an interrupted drain may have left older messages"
             )),
             _ => return,
         };
@@ -304,7 +307,7 @@ impl Consumer {
             if self.gates.stranded.remove(&at) && may_move && cx.config.placement != Placement::Strict {
                 let (topic, group) = (self.spec.topic.name(), &self.spec.group);
                 let message = format!(
-                    "group {group} of {topic} has unfinished messages on this unavailable broker, whose keys now go to others"
+                    "group {group} of {topic} has unfinished messages on this unavailable broker, whose keys may go to others"
                 );
                 cx.report(Diagnostic::order_at_risk(message).with_broker(reader.session.endpoint().clone()));
             }

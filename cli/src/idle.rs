@@ -4,7 +4,7 @@
 //!
 //! A broker is unreadable if it is unreachable, refuses reads, or does not answer `PING` within 5 s. The messages of
 //! the other brokers have been handled by then. With `consume --rate`, the idle time starts when the rate allows the
-//! next message.
+//! next message. For an ordered group, it starts again after a wait for a join or a drain.
 
 use std::future::pending;
 use std::time::Duration;
@@ -28,7 +28,17 @@ const RECONNECT: Duration = Duration::from_secs(1);
 /// Resolves after `idle` with the result of [`check`], or never without it. Cancel it when a message arrives.
 pub(crate) async fn elapsed(fleet: &Fleet, idle: Option<Duration>) -> Result<(), Failure> {
     let Some(idle) = idle else { return pending().await };
-    sleep(idle).await;
+    let mut left = idle;
+    // An ordered group's wait ends with the older backlog or the drain, and otherwise at its own bound.
+    while !left.is_zero() {
+        sleep(left).await;
+        check_patiently(fleet, idle).await?;
+        left = fleet.client.since_order_wait().await.map_or(Duration::ZERO, |since| idle.saturating_sub(since));
+    }
+    Ok(())
+}
+
+async fn check_patiently(fleet: &Fleet, idle: Duration) -> Result<(), Failure> {
     let Err(failure) = check(fleet, idle).await else { return Ok(()) };
     sleep(RECONNECT).await;
     timeout(RECONNECT, check(fleet, idle)).await.map_err(|_| failure)??;

@@ -232,6 +232,8 @@ pub(crate) enum Completion {
     Health(Health),
     /// The current stalls.
     Stalls(Vec<Diagnostic>),
+    /// The time since an ordered group last waited for a join or a drain.
+    SinceOrderWait(Option<Duration>),
     /// The announcements refused because of their signature.
     SignatureRefusals(Vec<SignatureRefusals>),
     /// The engine has stopped.

@@ -117,6 +117,10 @@ impl Engine {
         self.consumers.resume_tenant(sub, broker, tenant);
     }
 
+    pub(crate) fn last_order_wait(&self, now: Mono) -> Option<Mono> {
+        self.consumers.last_order_wait(now)
+    }
+
     pub(crate) fn has_waiting_tenants(&self, sub: SubId) -> bool {
         self.consumers.has_waiting_tenants(sub)
     }

@@ -69,6 +69,16 @@ impl Client {
         }
     }
 
+    /// The time since an ordered group of this client last waited for a join or a drain, or zero while one waits. For
+    /// `flota consume --idle`; it is not a stable API.
+    #[doc(hidden)]
+    pub async fn since_order_wait(&self) -> Option<Duration> {
+        let read = self.read(|engine, now| {
+            Completion::SinceOrderWait(engine.last_order_wait(now.mono).map(|at| now.mono.since(at)))
+        });
+        if let Ok(Completion::SinceOrderWait(time)) = read.await { time } else { None }
+    }
+
     /// The announcements refused because of their signature since the client started, with one item per fault that has
     /// occurred. It is empty without [keys](crate::options::Options::announce_keys).
     ///

@@ -56,6 +56,8 @@ pub(super) struct Leases {
     needs_poll: bool,
     /// An error reply has been reported. Later ones are not.
     warned: bool,
+    /// A drain holds the group on this store.
+    is_held: bool,
 }
 
 #[cfg(feature = "metrics")]
@@ -331,6 +333,7 @@ impl Consumer {
             next: None,
             needs_poll: true,
             warned: false,
+            is_held: false,
         }
     }
 
@@ -455,7 +458,7 @@ impl Consumer {
             let warning = Warning::Refused { broker, what: "sharing partitions (EVAL)", error };
             cx.event(Event::Warning(warning.into()));
         }
-        self.report_hold(at, reply, cx);
+        self.on_hold_note(at, reply, cx);
     }
 
     pub(super) fn on_tick_orphan(&mut self, at: u32, now: Mono) {

@@ -78,6 +78,18 @@ impl Reader {
     }
 }
 
+#[cfg(feature = "std")]
+impl crate::machine::consumer::Consumers {
+    /// When an ordered group last waited for a join or a drain: `now` if it still waits.
+    pub(crate) fn last_order_wait(&self, now: Mono) -> Option<Mono> {
+        let waits = |reader: &Reader| {
+            reader.is_live() && (reader.gates().next().is_some() || reader.leases.as_ref().is_some_and(|of| of.is_held))
+        };
+        let last = |of: &Consumer| if of.readers.iter().any(waits) { Some(now) } else { of.gates.resumed_at };
+        self.subs.iter().filter_map(|(_, consumer)| last(consumer)).max()
+    }
+}
+
 impl Consumer {
     /// The gate of a partition that this member has acquired, if keys may have moved to its store.
     pub(super) fn new_gate(&mut self, at: u32, partition: u32, cx: &Cx<'_>) -> Option<Gate> {
@@ -108,6 +120,7 @@ impl Consumer {
         for at in self.readers.indices() {
             let opened = self.review_gates(at, &stores, knows_fleet, cx);
             if !opened.is_empty() {
+                self.gates.resumed_at = Some(now);
                 self.send_gate(at, opened.iter().map(|partition| format!("+{partition}")).collect(), cx);
                 self.open_partitions(at, &opened);
                 self.drive_lease(at, deliveries, cx);
@@ -270,11 +283,15 @@ impl Consumer {
 
     // ---- other risks ----
 
-    /// Reports the last element of a tick's reply, which says whether a drain holds the group or has let its hold expire.
-    pub(super) fn report_hold(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
-        let note = reply.view().items().and_then(|mut parts| parts.nth(10)?.as_str());
-        let (Some(note), Some(reader)) = (note, self.readers.get(at)) else { return };
+    /// Handles the last element of a tick's full reply, which says whether a drain holds the group or has let its hold expire.
+    pub(super) fn on_hold_note(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        let full = reply.view().items().and_then(|mut parts| (parts.next()?.as_str()? == "full").then_some(parts));
+        let (Some(mut parts), Some(reader)) = (full, self.readers.get_mut(at)) else { return };
+        let note = parts.nth(9).and_then(|note| note.as_str()).unwrap_or_default();
         let (topic, group, now) = (self.spec.topic.name(), &self.spec.group, cx.now.mono);
+        if reader.leases.as_mut().is_some_and(|of| core::mem::replace(&mut of.is_held, note == "held")) {
+            self.gates.resumed_at = Some(now);
+        }
         let diagnostic = match note {
             "held" if self.gates.hold_notices.admit(now) => Diagnostic::info(
                 "order_waits",

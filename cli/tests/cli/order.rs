@@ -31,6 +31,50 @@ fn a_group_reads_a_new_broker_only_after_the_backlog_of_the_old_one() {
 }
 
 #[test]
+fn the_wait_for_a_join_or_a_drain_is_not_idle_time() {
+    require_redis!();
+    let (old, new) = (Redis::start(), Redis::start());
+    old.ask(&["SET", "streaming:mq:store", "00000000-0000-0000-0000-000000000001"]);
+    let [first, second] = [&old, &new].map(|server| ["--broker", &server.address()].map(String::from));
+    let consume = "consume t -g g --order key --idle 3s".split(' ').map(String::from);
+    let consume: Vec<String> = consume.chain(first).chain(second.clone()).collect();
+    send(&second, 0..1, 0..1);
+    assert_eq!(run(&words(&consume), b"").succeeded().out, "0 0\n");
+
+    hold(&new, 8);
+    send(&second, 0..1, 1..2);
+    let said = run(&words(&consume), b"").succeeded();
+    assert_eq!(said.out, "0 1\n", "{said:?}");
+}
+
+#[test]
+fn the_doctor_names_a_held_group() {
+    require_redis!();
+    let (servers, ledger) = (Redis::several(2, &[]), Ledger::new());
+    let fleet = [0, 1].map(|at| ["--broker", &servers[at].address()].map(String::from)).concat();
+    send(&fleet[..2], 0..1, 0..1);
+    let worker = ledger.worker(CURRENT, &fleet, "until [ -e \"$0/go\" ]; do sleep 0.1; done");
+    eventually(|| ledger.lines().len(), |started| *started == 1);
+    let drain = Running::start(&[&["drain", &servers[0].address()], &words(&fleet)[..]].concat());
+    eventually(|| servers[0].count(&["EXISTS", "streaming:mq:draining"]), |marks| *marks == 1);
+    drop(drain);
+    let is_named = || run(&[&["doctor"], &words(&fleet)[..]].concat(), b"").out.contains("a drain holds group");
+    assert!(!is_named());
+    hold(&servers[1], 3_600);
+    eventually(is_named, |is_named| *is_named);
+    ledger.finish(worker, 1, 1);
+}
+
+/// Adds the placeholders of a drain.
+fn hold(server: &Redis, seconds: u64) {
+    let until_ms = ((server.count(&["TIME"]) + seconds) * 1_000).to_string();
+    for member in ["@hold store 1", "@hold store 2"] {
+        server.ask(&["ZADD", "streaming:mq:lease:t:g:members", &until_ms, member]);
+        server.ask(&["ZADD", "streaming:mq:lease:t:g:rank", "-1", member]);
+    }
+}
+
+#[test]
 fn a_drain_moves_the_backlog_of_a_running_group_ahead_of_newer_messages() {
     require_redis!();
     drain_under(&[CURRENT]);

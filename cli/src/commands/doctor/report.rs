@@ -40,6 +40,7 @@ const CHECKS: [(&str, &[&str]); 16] = [
             "no_consumers",
             "group_paused",
             "order_mismatch",
+            "order_waits",
             "group_stalled",
             "group_behind",
             "group_throttled",

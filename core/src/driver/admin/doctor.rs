@@ -10,6 +10,7 @@ mod entry_ids;
 mod failures;
 mod finding;
 mod fleet;
+mod holds;
 mod order;
 mod permissions;
 mod probes;
@@ -162,6 +163,7 @@ impl Doctor {
         let mut brokers = self.admin.ready_in(&self.admin.client.fleet());
         brokers.retain(|of| snapshot.brokers.iter().any(|state| state.id == of.info.id && state.state.was_read()));
         findings.extend(order::check(&self.admin, &brokers, snapshot).await);
+        holds::check(&self.admin, &brokers, snapshot, &mut findings).await;
         findings.extend(tasks::check(&self.admin, &brokers, snapshot, commands).await);
         findings.extend(controls::check(&self.admin, brokers, snapshot, commands).await);
         (findings, self.unlisted) = finding::rank(findings);

@@ -120,6 +120,8 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
         let is_capped = is_capped(&now, &coverage);
         let moves = args.moves && !now.left.is_empty();
         let step = if moves { patiently(drain, || drain.move_idle()).await.map_err(fail)? } else { 0 };
+        // The count of messages that are left is from before this step.
+        let line = progress(&now, moved, is_capped);
         moved = total([moved, step]);
         // Without CLIENT LIST, a falling count may be the only sign of a consumer.
         let is_falling = messages(&now) < std::mem::replace(&mut before, messages(&now));
@@ -131,12 +133,9 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
         };
         if args.json {
             output::json(&progress_line(args, event, &now, moved, is_capped, unrecognized.len()))?;
-        } else {
-            let line = progress(&now, moved, is_capped);
-            if line != last_line && event == "draining" {
-                output::line(&line)?;
-                last_line = line;
-            }
+        } else if line != last_line && event == "draining" {
+            output::line(&line)?;
+            last_line = line;
         }
         if event != "draining" {
             warn_unrecognized(args, &unrecognized);

@@ -12,6 +12,8 @@ mod dedupe;
 mod determinism;
 mod faults;
 mod grace;
+#[cfg(feature = "mutants")]
+mod hints;
 mod history;
 mod java;
 mod order;
@@ -68,11 +70,11 @@ async fn send_orders(client: &Client, count: u32) -> Result<(), Error> {
     Ok(())
 }
 
-/// The seeds that correct applications must pass. CI asks for more.
+/// The seeds that correct applications must pass. The nightly run asks for more.
 fn seeds() -> std::ops::Range<u64> {
     let number = |name, default| std::env::var(name).map_or(default, |number| number.parse().unwrap());
     let first = number("FLOTA_APPS_FIRST_SEED", 0);
-    first..first + number("FLOTA_APPS_SEEDS", 8)
+    first..first + number("FLOTA_APPS_SEEDS", 3)
 }
 
 /// Runs an ignored test of this program in a new process, and returns its output.

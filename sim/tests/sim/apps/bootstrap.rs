@@ -73,7 +73,7 @@ fn each_oracle_catches_its_mutants() {
             });
             apps.run().is_err_and(|failure| failure.reason().contains(text))
         };
-        assert!((0..64).any(is_caught), "{mutant} was not caught");
+        super::hints::assert_some_seed(mutant, is_caught);
     }
 }
 

@@ -123,5 +123,5 @@ pub(super) fn assert_caught(mutant: flota_core::mutant::Mutant, build: fn(u64) -
         options
     };
     let is_caught = |seed| build(seed).options(with_bug).run().is_err_and(|failure| failure.reason().contains(text));
-    assert!((0..64).any(is_caught), "{mutant} was not caught");
+    super::hints::assert_some_seed(mutant, is_caught);
 }

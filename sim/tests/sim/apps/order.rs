@@ -302,21 +302,10 @@ fn producers_and_consumers_report_the_keys_of_a_failed_broker() {
 mod mutants {
     use flota_core::mutant::Mutant;
 
+    use super::super::controls::assert_caught;
     use super::*;
 
     const BROKEN: &str = "was not finished";
-
-    /// A run takes about a second, so few seeds are tried.
-    #[track_caller]
-    fn assert_caught(mutant: Mutant, build: fn(u64) -> Apps, text: &str) {
-        let with_bug = move |mut options: Options| {
-            options.config_mut().mutant = Some(mutant);
-            options
-        };
-        let reason = |seed| build(seed).options(with_bug).run().err().map(|failure| failure.reason().to_string());
-        let seed = (0..8).find(|seed| reason(*seed).is_some_and(|reason| reason.contains(text)));
-        assert!(seed.is_some(), "{mutant} was not caught");
-    }
 
     /// Two brokers join at almost the same time, while producers and workers restart.
     fn busy_join(seed: u64) -> Apps {

@@ -52,7 +52,7 @@ fn each_rule_is_needed() {
             });
             apps.run().is_err_and(|failure| failure.reason().contains("has crossed"))
         };
-        assert!((0..64).any(is_caught), "{mutant} was not caught");
+        super::super::hints::assert_some_seed(mutant, is_caught);
     }
 }
 

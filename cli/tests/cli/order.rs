@@ -39,12 +39,12 @@ fn the_wait_for_a_join_or_a_drain_is_not_idle_time() {
     let consume = "consume t -g g --order key --idle 3s".split(' ').map(String::from);
     let consume: Vec<String> = consume.chain(first).chain(second.clone()).collect();
     send(&second, 0..1, 0..1);
-    assert_eq!(run(&words(&consume), b"").succeeded().out, "0 0\n");
+    assert_eq!(run(&words(&consume), b"").succeeded().out, b"0 0\n");
 
     hold(&new, 8);
     send(&second, 0..1, 1..2);
     let said = run(&words(&consume), b"").succeeded();
-    assert_eq!(said.out, "0 1\n", "{said:?}");
+    assert_eq!(said.out, b"0 1\n", "{said:?}");
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn the_doctor_names_a_held_group() {
     let drain = Running::start(&[&["drain", &servers[0].address()], &words(&fleet)[..]].concat());
     eventually(|| servers[0].count(&["EXISTS", "streaming:mq:draining"]), |marks| *marks == 1);
     drop(drain);
-    let is_named = || run(&[&["doctor"], &words(&fleet)[..]].concat(), b"").out.contains("a drain holds group");
+    let is_named = || run(&[&["doctor"], &words(&fleet)[..]].concat(), b"").text().contains("a drain holds group");
     assert!(!is_named());
     hold(&servers[1], 3_600);
     eventually(is_named, |is_named| *is_named);

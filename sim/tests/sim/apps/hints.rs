@@ -3,7 +3,15 @@
 use flota_core::mutant::Mutant;
 
 /// The seeds to try first, for mutants that few seeds expose. A stale hint costs only time, and `--show-output` prints a new one.
-const HINTS: &[(Mutant, u64)] = &[];
+const HINTS: &[(Mutant, u64)] = &[
+    (Mutant::BrakeWithoutEvidence, 4),
+    (Mutant::FailingWorkerKeepsSpeed, 2),
+    (Mutant::SuspectsOverlap, 9),
+    (Mutant::MissingReplicaIgnored, 3),
+    (Mutant::DepartedStoreUnchecked, 4),
+    (Mutant::ReorderingForgotten, 2),
+    (Mutant::SwitchOnDiscovery, 3),
+];
 
 #[track_caller]
 pub(super) fn assert_some_seed(mutant: Mutant, mut is_caught: impl FnMut(u64) -> bool) {

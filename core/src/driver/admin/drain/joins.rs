@@ -40,10 +40,29 @@ impl Joins {
         let joins = self.switches.iter().filter(takes_key).map(|(_, ms)| *ms);
         let left_ms = joins.fold(self.marked_at_ms.max(stored_ms), i64::min);
         let left_ms = left_ms.max(self.switches.iter().map(|(_, ms)| *ms).min()?).saturating_add(TOGETHER_MS);
-        self.switches
-            .iter()
-            .filter(|(_, ms)| *ms <= left_ms)
-            .map(|(seed, _)| *seed)
-            .max_by_key(|seed| weigh(*seed, key))
+        let home_at = |at_ms: i64| {
+            self.switches.iter().filter(|(_, ms)| *ms <= at_ms).max_by_key(|(seed, _)| weigh(*seed, key)).copied()
+        };
+        // The key skips a broker if its next one switches at almost the same time, and a group does not wait between such two.
+        let mut home = home_at(left_ms)?;
+        for _ in &self.switches {
+            home = home_at(left_ms.max(home.1.saturating_add(TOGETHER_MS)))?;
+        }
+        Some(home.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_skips_a_broker_that_switches_just_before_its_next() {
+        let key = (0..).find(|key| [1, 2, 3].map(|seed| weigh(seed, *key)).is_sorted()).unwrap();
+        let home = |third_ms| {
+            let switches = [(1, 28_300), (2, 28_700), (3, third_ms)].into();
+            Joins { source_seed: 0, marked_at_ms: 22_000, switches }.first_home(key, 4_000)
+        };
+        assert_eq!([home(28_900), home(30_000)], [Some(3), Some(2)]);
     }
 }

@@ -309,6 +309,7 @@ mutants! {
     GateNeverOpens, "gate-never-opens", "an ordered group waits without a bound for a blocked older broker";
     GateOpensSilently, "gate-opens-silently", "an ordered group stops waiting for an older broker without a report";
     NarrowReadHoardsCredit, "narrow-read-hoards-credit", "a reader of few streams takes the credit that another is waiting for";
+    TakeoverOvertakesRetries, "takeover-overtakes-retries", "a new owner claims newer messages before a moved backlog";
     CatchUpHoardsCredit, "catch-up-hoards-credit", "a moved backlog is read to its end before any other partition";
     OnlySourceHeld, "only-source-held", "a drain holds an ordered group only on the draining broker";
     SourceNotHeld, "source-not-held", "a drain moves an ordered backlog while a consumer still owns its partition";

@@ -83,6 +83,11 @@ struct Bucket {
 }
 
 impl Buckets {
+    /// Whether an outstanding poll checks that this absent retry stream exists.
+    pub(super) fn is_looking_for(&self, stream: u16) -> bool {
+        self.polls.iter().any(|streams| streams.contains(&stream))
+    }
+
     pub(super) fn resize(&mut self, streams: usize) {
         self.all.resize(streams, Bucket::default());
     }
@@ -183,6 +188,10 @@ impl Consumer {
         self.plan_idle_poll(at, cx);
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(polls) = reader.buckets.polls.pop_front() else { return };
+        if !polls.is_empty() {
+            // A takeover may wait for this reply.
+            reader.wake_lease();
+        }
         if let Reply::Error(error) = reply {
             return self.bucket_refused(at, "polling for due messages (EVAL)", error, cx);
         }

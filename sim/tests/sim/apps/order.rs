@@ -103,6 +103,19 @@ fn a_moved_message_keeps_its_place_while_its_own_lock_expires() {
     check(0..2, crash_before_move).unwrap();
 }
 
+/// The backlog is moved to a retry stream. The worker stops when it has fetched both that and newer messages.
+fn deploy_after_move(seed: u64) -> Apps {
+    let drains = vec![Drain { at_ms: 15_000, broker: 0, how: How::Move }];
+    let steps = vec![(41_000 + seed % 8 * 1_000, Step::Deploy(0))];
+    let plan = Plan { brokers: 2, workers: 1, companion: Companion::Unordered, drains, steps, ..Plan::behind(seed) };
+    fleet(Plan { in_flight: Some(1_000), ..plan }, |_, ledger| ledger.check_no_reports())
+}
+
+#[test]
+fn a_moved_backlog_stays_ahead_when_its_partition_changes_hands() {
+    check(seeds(), deploy_after_move).unwrap();
+}
+
 fn interrupted(seed: u64) -> Apps {
     let drains = vec![Drain { at_ms: 15_000, broker: 0, how: How::Interrupted }];
     fleet(Plan { brokers: 2, drains, ..Plan::behind(seed) }, |_, ledger| ledger.check_no_reports())
@@ -342,6 +355,7 @@ mod mutants {
         assert_caught(Mutant::SourceNotHeld, plain_drain, "order_at_risk");
         assert_caught(Mutant::BacklogsUnmerged, long_backlog, "paused for");
         assert_caught(Mutant::OwnLockPostpones, crash_before_move, BROKEN);
+        assert_caught(Mutant::TakeoverOvertakesRetries, deploy_after_move, BROKEN);
         assert_caught(Mutant::HoldKept, plain_drain, "an interrupted drain");
         assert_caught(Mutant::ReorderingForgotten, interrupted, BROKEN);
         assert_caught(Mutant::BacklogSkipsHome, join_during_drain, BROKEN);

@@ -1,7 +1,8 @@
 //! Applies a lease's changes to the partitions of one reader.
 //!
 //! - An *acquired* partition is read only after all its pending entries have been claimed, from any consumer and oldest
-//!   first. The messages of a dead owner thus come before new ones, without delay and in order.
+//!   first. The messages of a dead owner thus come before new ones, without delay and in order. An ordered group claims
+//!   from the retry stream first, where a drain may have put older messages.
 //! - A *draining* partition is no longer read, and its messages that have not reached the application are released, so
 //!   the drain lasts as long as one handler and not the whole backlog in flight. The partition is given up only when
 //!   none of its messages is in flight or unconfirmed, or the next owner would handle them concurrently.
@@ -129,11 +130,15 @@ impl Consumer {
             return;
         }
         let Some(leases) = &reader.leases else { return };
+        let has_retries_first =
+            self.spec.order != Order::None && self.tenancy.is_none() && !cx.mutant(Mutant::TakeoverOvertakesRetries);
         let streams =
             leases.partitions.iter().filter(|(_, held)| held.may_take_over()).flat_map(|(partition, held)| {
                 let retry = retry_stream_of(*partition).unwrap_or(u16::MAX);
-                let streams = [(retry - 1, held.taken[0]), (retry, held.taken[1])];
-                let left = streams.into_iter().filter(|(stream, taken)| !taken && reader.streams.exists(*stream));
+                let may_have_retries = reader.streams.exists(retry) || reader.buckets.is_looking_for(retry);
+                let waits = has_retries_first && !held.taken[1] && may_have_retries;
+                let streams = [(retry - 1, held.taken[0] || waits), (retry, held.taken[1])];
+                let left = streams.into_iter().filter(|(stream, skips)| !skips && reader.streams.exists(*stream));
                 left.map(|(stream, _)| (stream, held.reads))
             });
         let free = |stream: u16| {

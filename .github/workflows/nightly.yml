@@ -28,7 +28,7 @@ jobs:
           - sweep
           - seeds apps
           - release git-install platforms msrv deny
-          - tools releases python soak frameworks
+          - tools releases deploy python soak frameworks
     steps:
       - uses: actions/checkout@v5
         with:

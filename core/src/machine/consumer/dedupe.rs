@@ -384,6 +384,8 @@ impl Consumer {
             let may_wait =
                 self.spec.order != Order::None && self.stop.is_none() && !cx.mutant(Mutant::OwnLockPostpones);
             if let Some(time) = check.next_lookup().filter(|_| may_wait) {
+                // The reply may be old, if the message has waited behind another.
+                let time = time.max(cx.now.mono + Duration::from_millis(1));
                 (check.awaited, check.elsewhere_ms) = (NOT_SENT, None);
                 dedupe.waiting.push((time, first));
                 return self.plan(time, Task::Flush, cx);

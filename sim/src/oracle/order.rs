@@ -42,6 +42,13 @@ struct Store {
     changed_at: u64,
 }
 
+impl Store {
+    /// The true time by which a new store has its keys. The delay is at most the age of the fleet.
+    fn latest_switch(&self) -> u64 {
+        self.changed_at + self.changed_at.min(SWITCH_US)
+    }
+}
+
 /// One ordered sequence: service, process, topic, key and broker.
 type Lane = (u32, u32, u8, u8, u32);
 
@@ -197,9 +204,16 @@ impl Sender {
             && before.to != wire.to
         {
             verdict.mark("a key moved to another broker");
-            let broker = before.to.v4().and_then(|to| broker_at(&Endpoint::Ip(to.into()), scene.plan.brokers.len()));
-            let store = broker.and_then(|broker| stores.get(&broker));
-            if store.is_none_or(|store| mono_us(scene.plan, service, store.changed_at) < before.written) {
+            let store_at = |address: Address| {
+                stores.get(&broker_at(&Endpoint::Ip(address.v4()?.into()), scene.plan.brokers.len())?)
+            };
+            let was_joining = |store: &Store| {
+                store.named && before.placed <= mono_us(scene.plan, service, store.latest_switch()) + TURN_US
+            };
+            if store_at(before.to).is_none_or(|store| mono_us(scene.plan, service, store.changed_at) < before.written)
+                && !verdict
+                    .exempts(store_at(wire.to).is_some_and(was_joining), "exempt from 55: a new store got the key")
+            {
                 self.moved(*item, before, wire.to, now, seen, verdict);
             }
         }
@@ -252,3 +266,5 @@ impl Sender {
 const UNSYNCED_US: u64 = 2_000_000;
 /// How long a key waits for its broker: the core's default.
 const REHOME_US: u64 = 6_000_000;
+/// How long after its birth a store gets its keys.
+const SWITCH_US: u64 = 10_000_000;

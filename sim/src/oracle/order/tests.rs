@@ -129,6 +129,21 @@ fn a_key_may_move_to_a_broker_that_joined_while_its_last_send_was_queued() {
 }
 
 #[test]
+fn a_key_may_move_to_a_store_that_had_no_keys_at_its_last_send() {
+    for (after_us, violated) in [(9_000_000, vec![]), (11_000_000, vec![55])] {
+        let mut bench = bench(false);
+        bench.see(Host::Broker(1), What::Keeps(STORE.into()));
+        bench.at += after_us;
+        tell(&mut bench, 0, unready());
+        tell(&mut bench, 0, BrokerChange::Ready);
+        write(&mut bench, 0, 0);
+        tell(&mut bench, 0, unready());
+        write(&mut bench, 1, 1);
+        assert_eq!(bench.violated(), violated);
+    }
+}
+
+#[test]
 fn a_key_may_leave_a_broker_that_restarted_without_its_store_id() {
     for (lost_commands, violated) in [(1, vec![55]), (u64::MAX, vec![])] {
         let mut bench = bench(false);

@@ -110,7 +110,11 @@ class Process:
         self.popen.terminate()
 
     def wait(self, seconds=120):
-        return self.popen.wait(seconds)
+        try:
+            return self.popen.wait(seconds)
+        except subprocess.TimeoutExpired as error:
+            error.add_note(self.stdout() + self.stderr())
+            raise
 
     def kill(self):
         """Kills the program and its process group, unless it has been waited for."""

@@ -8,6 +8,8 @@ readonly DETACHED=(setpriv --pdeathsig KILL setsid)
 server_pid='' announcer_pid='' idle_pipe=''
 # The signal that the announcer is to receive: TERM to drain, INT to stop at once.
 stop_signal=''
+# The value of SECONDS at the last signal to the announcer, and that signal.
+last_signal=''
 
 supervise() {
   export -n IMQ_REQUIREPASS
@@ -68,10 +70,18 @@ wait_for_an_exit() {
     elif [[ $stop_signal != "$forwarded" ]]; then
       forwarded=$stop_signal
       log "stopping the announcer with SIG$forwarded; the server runs until it has exited"
-      kill -s "$forwarded" "$announcer_pid" 2>/dev/null || true
     fi
+    [[ -z $forwarded ]] || signal_announcer "$forwarded"
     pause
   done
+}
+
+# Sends the signal at most once a second. Callers repeat it until the announcer exits, because the announcer loses a signal
+# that arrives while it installs its handlers. A repeated signal does not shorten its drain.
+signal_announcer() {
+  [[ $last_signal != "$SECONDS $1" ]] || return 0
+  last_signal="$SECONDS $1"
+  kill -s "$1" "$announcer_pid" 2>/dev/null || true
 }
 
 stop_server() {
@@ -96,10 +106,10 @@ withdraw_dead_server() {
   local status
   wait_for_status status "$server_pid"
   log "error: the server exited with status $status"
-  if [[ -n $announcer_pid ]]; then
-    kill -s INT "$announcer_pid" 2>/dev/null || true
-    wait_for_status _ "$announcer_pid"
-  fi
+  while [[ -n $announcer_pid ]] && is_running "$announcer_pid"; do
+    signal_announcer INT
+    pause
+  done
   rm -f "$(probe_socket)"
   explain_unknown_format
   exit $((status != 0 ? status : 1))

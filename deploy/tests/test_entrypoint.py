@@ -13,6 +13,26 @@ from support import FLOTA, ROOT, RedisError, answers, redis, wait_for
 AWKWARD_PASSWORD = """ p"a's\\s $(id) #wörd\\x41 """
 REDIS_6 = Path(os.environ.get("FLOTA_SERVERS", ROOT / "target/servers")) / "redis-6.2/bin/redis-server"
 
+# A library to preload. After `flota` has installed its SIGTERM handler, it stalls until a signal arrives.
+STALL_IN_SIGACTION = """
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <signal.h>
+#include <string.h>
+#include <unistd.h>
+
+int sigaction(int number, const struct sigaction *action, struct sigaction *old) {
+    typeof(&sigaction) real = dlsym(RTLD_NEXT, "sigaction");
+    int result = real(number, action, old);
+    if (number == SIGTERM && action && strcmp(program_invocation_short_name, "flota") == 0) {
+        write(STDERR_FILENO, "stalled in sigaction\\n", 21);
+        pause();
+    }
+    return result;
+}
+"""
+
 
 class Defaults(BrokerTestCase):
     def test_a_broker_is_durable_announced_and_withdrawn(self):
@@ -283,6 +303,16 @@ class Supervision(BrokerTestCase):
         broker.process.popen.send_signal(signal.SIGINT)
         self.assertEqual(broker.process.wait(), 130, broker.log())
         self.wait_for_event("withdrawn", broker.address)
+        self.assertIn("ready to exit", broker.log())
+
+    def test_an_announcer_that_misses_a_signal_as_it_starts_is_still_stopped(self):
+        library = self.folder / "stall.so"
+        compiled = run("cc", "-shared", "-fPIC", "-o", library, self.file("stall.c", STALL_IN_SIGACTION), env={})
+        self.assertEqual(compiled.returncode, 0, compiled.stderr)
+        broker = self.launch(LD_PRELOAD=library)
+        broker.wait_for_log("stalled in sigaction")
+        self.assertEqual(broker.stop(), 0, broker.log())
+        self.assertEqual(broker.log().count("stopping the announcer"), 1)
         self.assertIn("ready to exit", broker.log())
 
     def test_a_killed_server_is_withdrawn(self):

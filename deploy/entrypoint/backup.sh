@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154 # data.sh assigns the data directory.
-# Saves a snapshot of every broker as DIRECTORY/TIME/STORE_ID.rdb, and puts one onto an empty volume. See docs/backup.md.
+# Saves a snapshot of every broker as DIRECTORY/TIME/STORE_ID.rdb, and puts one onto an empty volume. See docs/kubernetes.md.
 # The backup finds the fleet as a service does. redis-cli gets FLOTA_PASSWORD or FLOTA_PASSWORD_FILE, and FLOTA_TLS_CA,
 # FLOTA_TLS_CERT and FLOTA_TLS_KEY. FLOTA_BACKUP_OWNER reserves the directory for one fleet.
 #

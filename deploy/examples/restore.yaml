@@ -1,4 +1,4 @@
-# Creates the volume of a new broker from a snapshot in the claim flota-backups. docs/backup.md fills in the placeholders.
+# Creates the volume of a new broker from a snapshot in the claim flota-backups. docs/kubernetes.md fills in the placeholders.
 # Adapt the size, the storage class, the pull secrets and the user ids if your values differ from the chart's defaults.
 apiVersion: v1
 kind: PersistentVolumeClaim

@@ -1,4 +1,4 @@
-"""The commands of docs/backup.md, on real pods."""
+"""The commands of docs/kubernetes.md, on real pods."""
 
 import json
 import re
@@ -7,7 +7,8 @@ from load import Load
 from pods import NODE, REPOSITORY, SMALL, VALUES, PodTestCase, on_node
 from support import ROOT, json_lines
 
-BACKUP, RESTORE, STAGING = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/backup.md").read_text(), re.DOTALL)
+SECTION = (ROOT / "docs/kubernetes.md").read_text().split("\n## Backup and restore\n")[1].split("\n## ")[0]
+BACKUP, RESTORE, STAGING = re.findall(r"```sh\n(.*?)```", SECTION, re.DOTALL)
 CLAIM = {
     "apiVersion": "v1",
     "kind": "PersistentVolumeClaim",

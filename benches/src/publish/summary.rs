@@ -89,7 +89,7 @@ const FLEETS: &[Pick] = &[
 ];
 
 const JOINS: &[Pick] =
-    &[("Time until clients use a new broker with [`--bootstrap`](bootstrap.md), p99", "bootstrap", Row("join-64", 0))];
+    &[("Time until clients use a new broker with [`--bootstrap`](discovery.md#bootstrap-addresses), p99", "bootstrap", Row("join-64", 0))];
 
 const WORKERS: &[Pick] = &[
     ("Redis commands per message, 500 workers", "crowd", Row("topic-500", 0)),
@@ -102,12 +102,12 @@ const WORKERS: &[Pick] = &[
 const CONTROLS: &[Pick] = &[
     ("A [shared rate](limits.md) that is reached / that rate", "controls", Row("binding-2000", 0)),
     ("A limit that is not reached, 4 handlers / no limit", "controls", Row("loose-4", 2)),
-    ("[Fairness](tenants.md), 100 tenants / no fairness", "controls", Row("fair-1", 1)),
+    ("[Fairness](limits.md#tenants), 100 tenants / no fairness", "controls", Row("fair-1", 1)),
     ("Fairness, 100 tenants, 4 handlers / no fairness", "controls", Row("fair-4", 1)),
     ("Fairness, 100,000 tenants, 4 handlers / no fairness", "controls", Row("fair-4", 2)),
     ("Sorting 100,000 jobs by tenant / consuming them", "controls", Row("fair-sort", 0)),
     ("A small tenant's p99 behind a million jobs / no backlog", "controls", Row("fair-latency", 0)),
-    ("One worker with a [pool](priorities.md) of 2 topics and 32 slots / no pool", "controls", Row("pool", 0)),
+    ("One worker with a [pool](limits.md#priorities) of 2 topics and 32 slots / no pool", "controls", Row("pool", 0)),
     ("That pool with empty handlers / no pool", "controls", Row("pool", 1)),
     ("[Tracked jobs](job-status.md), 256 empty handlers / bullmq-rust", "controls", Row("tracked", 0)),
 ];

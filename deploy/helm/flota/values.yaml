@@ -118,7 +118,7 @@ replication:
       limits:
         memory: 128Mi
 
-# A CronJob that saves a snapshot of every broker. See docs/backup.md.
+# A CronJob that saves a snapshot of every broker. See docs/kubernetes.md.
 backup:
   # The volume claim to write to, which turns backups on. It needs room for keep + 1 backups, and serves one fleet.
   # Helm lists the CronJobs when you set it, and refuses the claim of another release.

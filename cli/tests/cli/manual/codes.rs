@@ -39,7 +39,7 @@ fn the_reference_lists_every_doctor_finding() {
     let texts = sources(&DOCTOR);
     let mut known = captures(r#""(\w+)""#, &texts.concat());
     known.extend(literals(&read("core/src/diagnostic/remedy.rs")));
-    assert_lists("docs/findings.md", &column(&read("docs/findings.md"), "code"), &codes(FINDING, &texts), &known);
+    assert_lists("docs/doctor.md", &column(&read("docs/doctor.md"), "code"), &codes(FINDING, &texts), &known);
 }
 
 /// The codes that `texts` pass to a constructor. If a file computes a code, each of its literals may be one.

@@ -41,7 +41,7 @@ use super::{Admin, Snapshot};
 use crate::driver::{Client, ConnectError};
 use crate::options::Options;
 
-/// Checks a fleet for problems. Created by [`Admin::doctor`]; `docs/findings.md` lists the checks.
+/// Checks a fleet for problems. Created by [`Admin::doctor`]; `docs/doctor.md` lists the checks.
 ///
 /// ```
 /// # use flota_core::driver::{Client, Error};

@@ -36,7 +36,7 @@ impl Finding {
         self.diagnostic.level()
     }
 
-    /// A stable identifier such as `eviction_policy`. `docs/findings.md` lists all codes.
+    /// A stable identifier such as `eviction_policy`. `docs/doctor.md` lists all codes.
     #[must_use]
     pub fn code(&self) -> &'static str {
         self.diagnostic.code()

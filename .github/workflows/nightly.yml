@@ -30,7 +30,7 @@ jobs:
           - release git-install platforms msrv deny
           - tools releases deploy python soak frameworks
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
@@ -51,11 +51,11 @@ jobs:
       volumes:
         - /var/tmp
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       # The builds of actions/setup-python need a newer C library than Debian 12 has.

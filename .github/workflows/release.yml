@@ -34,7 +34,7 @@ jobs:
           - runner: macos-15
     steps:
       - &checkout
-        uses: actions/checkout@v5
+        uses: actions/checkout@v7
         with:
           persist-credentials: false
       # Not a job container, because actions cannot run in Alpine on Arm.
@@ -47,7 +47,7 @@ jobs:
             pip install --group bindings/python/pyproject.toml:release
             release/build --part target/part'
       - if: runner.os == 'macOS'
-        uses: actions/setup-python@v6
+        uses: actions/setup-python@v7
         with:
           python-version: "3.15"
       - if: runner.os == 'macOS'
@@ -55,7 +55,7 @@ jobs:
           rustup toolchain install stable --profile minimal
           pip install --group bindings/python/pyproject.toml:release
           release/build --part target/part
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: part-${{ strategy.job-index }}
           path: target/part
@@ -68,26 +68,26 @@ jobs:
     steps:
       - *checkout
       - &node
-        uses: actions/setup-node@v5
+        uses: actions/setup-node@v7
         with:
           node-version: 26
       - &python
-        uses: actions/setup-python@v6
+        uses: actions/setup-python@v7
         with:
           python-version: "3.15"
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
       - run: |
           rustup toolchain install stable --profile minimal --component clippy
           pip install --group bindings/python/pyproject.toml:release
           sudo apt-get update
           sudo apt-get install --yes fish zsh
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           pattern: part-*
           path: target/parts
       - run: release/build target/dist --join target/parts/*
       - run: release/test target/dist completions chart crates sdist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: untested
           path: target/dist
@@ -103,7 +103,7 @@ jobs:
       - *checkout
       - *node
       - *python
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: untested
           path: target/dist
@@ -123,7 +123,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
-      - uses: actions/upload-artifact/merge@v4
+      - uses: actions/upload-artifact/merge@v7
         with:
           name: release
           pattern: untested

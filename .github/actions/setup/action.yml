@@ -5,17 +5,17 @@ runs:
   steps:
     - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
       shell: bash
-    - uses: actions/setup-node@v5
+    - uses: actions/setup-node@v7
       with:
         node-version: 26
-    - uses: actions/setup-python@v6
+    - uses: actions/setup-python@v7
       with:
         python-version: "3.15"
-    - uses: actions/setup-java@v5
+    - uses: actions/setup-java@v6
       with:
         distribution: temurin
         java-version: 25
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none
     # Some tests run the command in namespaces of their own, which Ubuntu denies to ordinary users.

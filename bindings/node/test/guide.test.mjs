@@ -32,6 +32,7 @@ const promisedOutput = (name) => examples[name].match(/(?<=console\.log.* \/\/ )
 test('the tests below cover every example', () => {
   assert.deepEqual(Object.keys(examples), [
     'first.mjs', 'shop.mjs', 'main.mjs', 'types.mts', 'shop.test.mjs', 'tour.mts', 'admin.mjs', 'worker.mjs', ...RECIPES,
+    'reloaded.mjs',
   ]);
 });
 
@@ -89,6 +90,20 @@ test("the production worker runs with its manifest's command, serves its probes,
   for (const path of [...paths, '/metrics']) await eventually(() => fetch(`http://${address}${path}`).then(({ ok }) => ok));
   child.kill();
   assert.equal(await child.ended(), 0);
+});
+
+test('a module that is reloaded in place leaves no runner with its old code', async (t) => {
+  writeFileSync(`${cwd}/edited.mjs`, examples['reloaded.mjs'].replace('800', '1600'));
+  writeFileSync(`${cwd}/reload.mjs`, `
+    const resize = async () => await (await fleet.tasks('shop').task('resize').send({ name: 'a' })).result();
+    await import('./reloaded.mjs');
+    console.log(await resize());
+    const old = runner;
+    await import('./edited.mjs');
+    await old.finished;
+    console.log(...new Set(await Promise.all(Array.from({ length: 20 }, resize))));
+    await fleet.close();`);
+  assert.equal(await run(t, 'reload.mjs', start(t)), '800/a\n1600/a\n');
 });
 
 test('the examples of middleware.md handle a job', async (t) => {

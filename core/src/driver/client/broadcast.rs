@@ -190,6 +190,13 @@ impl Broadcast {
     /// The listener misses messages that a broker [trims](Self::keep) or loses before they are read. [`Listener::gaps`]
     /// and [`Client::events`] report each such gap.
     ///
+    /// The listener's start is a time on each broker's clock, so a step of that clock has these effects:
+    ///
+    /// - Messages can be missed without a gap if the clock jumps forward between this call and the first connection to
+    ///   the broker, or if the broker loses all its data and then runs with a clock that is behind.
+    /// - After the clock is set back by up to 5 minutes, a new listener can receive up to 5 minutes of old messages.
+    ///   After a larger step, it can report a gap instead.
+    ///
     /// # Errors
     ///
     /// If the channel name is invalid, the client has too many subscriptions, or the client is closed.

@@ -265,6 +265,9 @@ impl Group {
     /// unavailable, out of memory or had lost their data at either time, if a broker joined in between, or if a
     /// newly started consumer had not discovered them yet.
     ///
+    /// A new consumer's first messages wait for brokers that are still connecting, because those may have the records.
+    /// The wait lasts at most `Timing::connect`, 2 s by default.
+    ///
     /// Deduplication never loses a message. A copy in flight delays the others only while its consumer is alive, and a
     /// failed or dead-lettered message does not count as handled.
     pub fn dedupe(self, window: Duration) -> Self {

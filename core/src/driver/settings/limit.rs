@@ -31,6 +31,9 @@ const RATES: core::ops::RangeInclusive<f64> = 0.000_001..=1_000_000.0;
 /// The state of a limit is on two brokers, which its name selects. Both must grant a start, so the limit holds while one
 /// broker fails or loses its data. Workers that know different brokers also ask one that they share. A limit counts
 /// messages, also in batches, and retries count too. If workers disagree on a number, the largest is the bound.
+///
+/// A new worker starts nothing for 4 s if it lacks two brokers that another worker uses. In that time, the other worker
+/// records its permits on a broker that both know.
 #[derive(Clone, Debug)]
 #[must_use = "a limit has no effect until you pass it to `Group::limit`"]
 pub struct Limit {
@@ -89,12 +92,18 @@ impl Limit {
     /// attempt. A suspended process or a blocked thread can outlive its permit, so this is not a lock.
     ///
     /// A worker with a backlog reuses its permits. If another worker has none, it returns them after 1 s.
+    ///
+    /// If one of the limit's brokers restarts with its data, it still has the permits of the jobs that ended while it
+    /// was down. They count until 15 s after the broker stopped.
     pub fn concurrency(self, messages: u32) -> Self {
         Self { concurrency: Some(messages), ..self }
     }
 
     /// Handles at most `messages` of each tenant at once, at least 1. It needs [`per_key`](Self::per_key) or
     /// [`per_header`](Self::per_header), and has permits like [`concurrency`](Self::concurrency).
+    ///
+    /// Each start and each end of a job runs a script on both of the limit's brokers, about 16 Redis commands in all.
+    /// Jobs that start or end together share those scripts.
     pub fn concurrency_each(self, messages: u32) -> Self {
         Self { concurrency_each: Some(messages), ..self }
     }

@@ -33,6 +33,8 @@ pub struct Scope {
 /// A consumer that has lost its lease may still be running a handler. To guard a database against it, store the token
 /// with each write and reject writes with a smaller token. Tokens are comparable only within the same `scope` and
 /// `partition`.
+///
+/// A later owner has a larger token, unless the broker has both lost its data and had its clock set back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fence {
     /// The store, topic and group.

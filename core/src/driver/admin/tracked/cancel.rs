@@ -67,6 +67,9 @@ impl Topic {
     /// of the same [unique name](crate::topic::Message::unique) and a replay run as usual. If the job has ended, nothing
     /// changes; [`Admin::try_cancel_job`] tells whether it had. Cancelling a name reads the waiting retries of its topic.
     ///
+    /// Consumers ask two brokers for cancellations, so one failover loses none. If two brokers may be failing over,
+    /// this call waits 2.5 s and stores the cancellation again.
+    ///
     /// # Errors
     ///
     /// [`Error::NoSuchBroker`] if a broker is unavailable. The job is cancelled if it is on another; repeat the call when the

@@ -28,6 +28,17 @@ impl Group {
     /// A poll usually reads only the job's record, and makes a lookup if that has changed. The waits of one client share
     /// the commands that check the other brokers.
     ///
+    /// | Wait | Redis commands a second |
+    /// | --- | --- |
+    /// | The first of a client | 2 on each broker; up to 10 if jobs of the topic were cancelled or replaced |
+    /// | Each further one, for a waiting or scheduled job without a record | almost none |
+    /// | Each further one, for a job with a record | 2 on each broker that has a record |
+    ///
+    /// Every poll is a full lookup, of at least nine commands on each broker, if a run of the job was cancelled in the
+    /// last seven days, or if the job waits for a handler while an earlier run still has its record. If many hundreds
+    /// of the topic's jobs were cancelled lately, or before a due time that has not come yet, each wait takes four more
+    /// commands a second on each broker.
+    ///
     /// An outage neither ends nor prolongs the wait: at the timeout, the status is then [partial](JobStatus::is_partial).
     /// If a job with a unique name had ended before the wait began, and a broker has failed since, the state stays unknown
     /// until that broker is back, because it may hold a later [run](TrackedState#runs).

@@ -18,6 +18,13 @@ impl Group {
     /// Waiting for a limit does not count towards `handler_timeout`, and uses no attempt even if the process crashes. A consumer
     /// fetches little more than it may start, and leaves the backlog to others. Consumers of releases without limits ignore it.
     ///
+    /// A broker counts an attempt when a consumer fetches a message. The consumer takes that count back while the
+    /// message waits, and restores it for the handler. A crash therefore does use an attempt if it happens just before
+    /// the handler starts or, unless a limit is per tenant, just after the fetch.
+    ///
+    /// When the group is paused, a consumer releases the messages that wait for a limit. In an ordered group it keeps
+    /// and handles them, which delays the pause.
+    ///
     /// # Errors
     ///
     /// If the limit's name or numbers are invalid, or the group already has a limit of that name.
@@ -32,6 +39,9 @@ impl Group {
     /// backlog on each broker, where a waiting message then takes 120 to 500 bytes more. A tenant gets turns on each broker that
     /// has its messages, or in each such partition of an exclusive group. A turn counts messages, and not their time. With
     /// [`Order::Partition`](crate::op::Order::Partition), no message can pass another, so this has no effect.
+    ///
+    /// Each waiting message can also keep up to 4 KiB of adjacent, handled messages in the broker's memory. If you turn
+    /// fairness off, consumers still handle the sorted messages, and take turns among the partitions and brokers.
     ///
     /// ```
     /// # use flota_core::driver::{Client, HandlerResult, Job};
@@ -82,6 +92,13 @@ impl Group {
     /// tracked only if their field `id` is a UUID. With [`dedupe`](Self::dedupe), a second broker records a success too.
     ///
     /// The consumer asks two brokers for cancellations. So a new one that has discovered only one waits up to 1.2 s for another.
+    ///
+    /// A failover can lose the newest records. A job whose producer then reports `sends_expired` may have no record at
+    /// all.
+    ///
+    /// If a broker loses its scripts, as by `SCRIPT FLUSH`, the consumer sends them again, and for 10 minutes sends the
+    /// script with each final record. If it crashes during the round trip in which it first notices the loss, the jobs
+    /// that it has just acknowledged can stay stalled until their records expire.
     ///
     /// ```
     /// # use std::time::Duration;

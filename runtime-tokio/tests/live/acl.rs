@@ -15,33 +15,22 @@ use crate::support::{Redis, client_with, eventually, require_redis, within};
 
 const DOCUMENT: &str = include_str!("../../../docs/managed-servers.md");
 
-/// The rules of the first so many rows of the table.
-fn rules(rows: usize) -> Vec<String> {
-    let table = DOCUMENT.split("An ACL user needs:").nth(1).unwrap();
-    let rows: Vec<&str> = table.lines().filter(|line| line.starts_with('|')).skip(2).take(rows).collect();
-    let mut rules =
-        vec!["on".to_string(), ">secret".into(), "resetkeys".into(), "resetchannels".into(), "-@all".into()];
-    // What has a bar in it cannot stand in a table.
-    let rest = DOCUMENT.split("List queues also need `").nth(1).and_then(|text| text.split('`').next()).unwrap();
-    rules.extend((rows.len() > 1).then(|| rest.to_string()));
-    for row in rows {
-        let cells: Vec<&str> = row.split('|').collect();
-        let words = |cell: &str| cell.replace('`', " ").split_whitespace().map(String::from).collect::<Vec<_>>();
-        rules.extend(words(cells[2]).into_iter().map(pattern));
-        rules.extend(words(cells[3]).into_iter().map(|command| format!("+{}", command.to_lowercase())));
-    }
-    rules
+/// The optional permissions for each part of the user with the fewest permissions.
+const OPTIONAL: [&str; 2] = ["+client +info", "+subscribe +script +config|get &__keyevent@0__:expired"];
+
+/// The rules of the first so many parts of that user, with their optional permissions.
+fn rules(parts: usize) -> Vec<String> {
+    assert!(OPTIONAL.iter().all(|rules| DOCUMENT.contains(&format!("`{rules}`"))), "the manual names other rules");
+    let user = DOCUMENT.split("ACL SETUSER flota on >PASSWORD\n").nth(1).unwrap().split("```").next().unwrap();
+    let granted = user.split("\n\n").take(parts).chain(OPTIONAL.into_iter().take(parts));
+    let rules = ["on >secret resetkeys resetchannels -@all"].into_iter().chain(granted);
+    rules.flat_map(str::split_whitespace).map(String::from).collect()
 }
 
-/// A channel is marked as one.
-fn pattern(name: String) -> String {
-    if name.starts_with('&') { name } else { format!("~{name}") }
-}
-
-/// Two servers, and a client that may do what the first so many rows say.
-async fn fleet(rows: usize) -> (Vec<Redis>, Client) {
+/// Two servers, and a client that may do what the first so many parts allow.
+async fn fleet(parts: usize) -> (Vec<Redis>, Client) {
     let servers = Redis::several(2, &[]);
-    let rules = rules(rows);
+    let rules = rules(parts);
     for server in &servers {
         let command: Vec<&str> =
             ["ACL", "SETUSER", "flota"].into_iter().chain(rules.iter().map(String::as_str)).collect();
@@ -57,7 +46,7 @@ fn refused(servers: &[Redis]) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_and_channels_need_the_first_documented_acl_row() {
+async fn topics_and_channels_need_the_first_documented_acl_part() {
     require_redis!();
     let (servers, client) = fleet(1).await;
     let news = within(client.subscribe("news")).await.unwrap();
@@ -97,7 +86,7 @@ async fn topics_and_channels_need_the_first_documented_acl_row() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn list_queues_and_services_also_need_the_second_documented_acl_row() {
+async fn list_queues_and_services_also_need_the_second_documented_acl_part() {
     require_redis!();
     let (servers, client) = fleet(2).await;
     let letters = client.list("letters");
@@ -120,7 +109,7 @@ async fn list_queues_and_services_also_need_the_second_documented_acl_row() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operators_also_need_the_third_documented_acl_row() {
+async fn operators_also_need_the_third_documented_acl_part() {
     require_redis!();
     let (servers, client) = fleet(3).await;
     let orders = client.topic("orders");

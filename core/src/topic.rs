@@ -371,7 +371,8 @@ impl Message {
     ///
     /// If you send a [unique name](Self::unique) twice, with the same key or without one, only one message waits. It keeps
     /// the first body and due time, and the second send reports the diagnostic `already_scheduled`. The key, or else the
-    /// name, decides the broker and the partition, so both messages wait if either has changed between the sends.
+    /// name, decides the broker and the partition, so both messages wait if either has changed between the sends. If a
+    /// drain or a failover then brings the two to one partition, only the later send stays.
     ///
     /// With a key, the delay starts when the broker stores the message, so messages of one key with the same delay keep
     /// their order.

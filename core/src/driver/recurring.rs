@@ -48,6 +48,13 @@ use crate::topic::{BadName, Message};
 /// A tick is due once this host's clock and that of a broker have reached it. If its scheduler dies before the send, it is
 /// 10 s late. A schedule that has no record on any broker starts from the present, and so does one whose expression, zone or
 /// period has changed. Records expire about 30 days after the last scheduler stops.
+///
+/// # Cost
+///
+/// Between ticks, all recurring jobs of a client share one heartbeat every 5 s, from which `flota doctor` learns that
+/// they run. It takes four Redis commands on a broker for up to 512 recurring jobs. A scheduler writes its own record
+/// only at a tick, once an hour, when the fleet changes, and when a heartbeat fails or finds that a broker has lost the
+/// record.
 #[derive(Clone, Debug)]
 #[must_use = "a recurring job sends nothing until you await `run`, `run_until` or `runner`"]
 pub struct Recurring {

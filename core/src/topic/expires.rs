@@ -20,8 +20,11 @@ pub enum Expires {
 }
 
 impl Message {
-    /// Expires the message this long after the broker stores it or, if it is scheduled, after it is due. The send also
-    /// fails if it waits this long for a broker.
+    /// Expires the message this long after the broker stores it. The send also fails if it waits this long for a
+    /// broker.
+    ///
+    /// For a scheduled message, the time counts from when a consumer moves it into the topic. That is its due time, or
+    /// later if no consumer was running. Use [`expires_at`](Self::expires_at) for a fixed deadline.
     ///
     /// A consumer acknowledges an expired message without handling it, counts it and reports a warning. This also
     /// applies to retries, whose time counts from when the message was first stored. A running handler is not

@@ -22,9 +22,9 @@ use crate::sync::Arc;
 
 /// A builder for a consumer in a consumer group. Created by [`Topic::group`].
 ///
-/// Each group receives every message of the topic, and delivers it to one of its consumers. A message that fails, or
-/// whose consumer dies, is delivered again. After [`max_deliveries`](Self::max_deliveries) attempts it is
-/// dead-lettered.
+/// Each group receives every message that is sent while it exists, and delivers it to one of its consumers. A new group
+/// also gets the older messages that the topic's [retention](Topic::retention) has kept. A message that fails, or whose
+/// consumer dies, is delivered again. After [`max_deliveries`](Self::max_deliveries) attempts it is dead-lettered.
 ///
 /// ```
 /// # use flota_core::driver::{Client, Error, HandlerResult, Job};
@@ -74,12 +74,17 @@ use crate::sync::Arc;
 /// - A broken consumer pauses after each failure, and then tries one message. The pauses double from 100 ms to 30 s, or to
 ///   2 s for a server. A pause ends early when no other consumer has succeeded for about a second.
 /// - It releases each message that is on one of its last three retries. A consumer that has not succeeded since its start
-///   does so after 2 failures, if another succeeds meanwhile.
+///   does so after 2 failures, if another succeeds meanwhile. A release uses no attempt, but each failure does.
+/// - A restart makes a consumer forget its failures. So until it has succeeded, or failed twice, it asks a broker about
+///   the other consumers before a last attempt, which takes a round trip. If one has succeeded in about the last
+///   second, it leaves the last retries to them.
 /// - In an [exclusive](Self::partitioned) group, it pauses only for such a message, and only if several keys fail while another
 ///   consumer succeeds. It then gives up its partitions for 5 to 30 s.
 /// - Even if no other consumer has succeeded, one with 8 failures releases these retries for about 1 s in every 10 s, so that
-///   an idle consumer gets the chance to.
-/// - If the group often has streaks of failures between successes, the streak that starts a pause grows to match.
+///   an idle consumer gets the chance to. If jobs fail on all consumers, their last retries can therefore be a few
+///   seconds late.
+/// - If a consumer often has streaks of failures between successes, the streak that starts a pause grows: it is 8 plus
+///   three times the longest recent streak, of which up to 1,000 failures count.
 /// - A consumer that mostly succeeds says so with one `SET`, at most every 400 ms.
 #[derive(Clone, Debug)]
 #[must_use = "a group consumes nothing until you call `run` or `subscribe`"]
@@ -223,15 +228,19 @@ impl Group {
         self.edit(|sub| sub.claim_period = period)
     }
 
-    /// Sets how many times a message is delivered, including the first attempt, before it is dead-lettered. Default: 5.
+    /// Sets how many attempts a message gets, including the first, before it is dead-lettered. Default: 5.
     ///
     /// This is the highest [`Job::attempt`]. A process that was suspended for longer than its lease may see a message
     /// of an exclusive partition one extra time.
     ///
-    /// A delivery counts as soon as the broker makes it, even if the consumer dies before its handler starts. A message
-    /// that was delivered twice without being settled may be what crashes its consumer. A client runs only one
-    /// such message at a time, so that one poison message does not take others to the dead letters. From 3 deliveries on,
-    /// it also starts no other job during the last attempt after a crash, for up to the handler's timeout.
+    /// An attempt counts as soon as a consumer fetches the message, even if the consumer dies before its handler
+    /// starts. A message that was fetched twice without being settled may be what crashes its consumer. A client runs
+    /// only one such message at a time, so that one poison message does not take others to the dead letters.
+    ///
+    /// With a limit of at least 3, the client also starts no other job during the last attempt after a crash, for up to
+    /// the handler's timeout. That attempt counts only once the client has waited for its other jobs, so a crash that
+    /// they cause meanwhile does not use it. A message over 1 MiB is the exception: its last attempt counts from the
+    /// fetch, because the fetch itself may be what crashes the process.
     pub fn max_deliveries(self, deliveries: u32) -> Self {
         self.edit(|sub| sub.max_deliveries = deliveries)
     }

@@ -3,8 +3,9 @@
 //! Applications get these types from a runtime crate, `flota-tokio` or `flota-async-std`. Use this module directly to
 //! embed Flota:
 //!
-//! - To support another async runtime, implement [`net::Net`], call [`connect()`], and test it with the `conformance`
-//!   suite.
+//! - To support another async runtime, implement [`net::Net`], [`net::Stream`], [`net::Socket`] and [`Timer`], call
+//!   [`connect_with`], and test the adapter with the `conformance` suite. [`connect()`] takes only a
+//!   [`Config`](crate::config::Config), which has no TLS settings and no namespace.
 //! - To drive the [`Engine`](crate::Engine) from your own event loop, use one [`Connection`] per socket.
 //!
 //! `docs/embedding.md` in the repository explains both.

@@ -43,6 +43,9 @@ pub trait Net {
 
     /// Starts connecting to `to`. A host name must be resolved again for each dial. Use [`DialError`] for failures that
     /// have no `io::ErrorKind`.
+    ///
+    /// Call [`configure_stream`](super::sockets::configure_stream) on each TCP socket; [`Stream`] gives the reason. The
+    /// conformance suite does not detect a missing call.
     fn dial(&mut self, to: &Endpoint) -> Self::Dial;
 
     /// Starts to look up all addresses of a configured host name. The driver calls this every few seconds and uses each

@@ -5,6 +5,9 @@
 //! stream that returns `Pending` without waking, a timer that fires early or never, and a dial that cannot be
 //! cancelled.
 //!
+//! The suite passes even if the adapter omits [`configure_stream`](crate::driver::sockets::configure_stream), or if its
+//! UDP socket returns `Pending` while a datagram is queued. Check the rules of [`net`](crate::driver::net) yourself.
+//!
 //! The suite uses only the host's clock, threads and sockets, and spawns no tasks.
 
 use alloc::boxed::Box;

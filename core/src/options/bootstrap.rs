@@ -22,6 +22,16 @@ impl Options {
     /// [announcer](crate::config::Config::announce) lists its broker in every copy. Fixed brokers and discovery can be used at
     /// the same time. With [keys](Self::announce_keys), only signed entries are accepted.
     ///
+    /// The roster lists at most 1,024 brokers. If a fleet was split, clients reunite the parts that have a server in
+    /// common.
+    ///
+    /// A bootstrap server that is not in its own roster may be a restored copy, a proxy of a member, or an unlisted
+    /// replica. The client follows that roster only in the last two cases, which it recognises by the replication id in
+    /// `INFO`, or else with a short-lived key. It reports `roster_inherited` for a copy, and also when it has to guess:
+    ///
+    /// - A server that allows neither `INFO` nor a write is taken for a member or a replica.
+    /// - A replica that is promoted while its announcer reaches no other server stays in its former primary's fleet.
+    ///
     /// ```
     /// use flota_core::{config::Config, options::Options};
     ///

@@ -1,5 +1,9 @@
 #!/bin/sh
+':' /*
 # Runs the flota command. The shell replaces itself with the command, which then has this process id and receives its signals.
+#
+# Yarn runs a `bin` with Node, whatever its first line says. To Node, everything from line 2 to the last line is a comment.
+# Node is not the interpreter for all, because it would undo `nohup`, close inherited files, and run the preloads of NODE_OPTIONS.
 set -euf
 
 # npx cannot pass on SIGKILL, and on Debian it passes SIGTERM only to a shell between itself and this script.
@@ -24,17 +28,8 @@ case ${npm_lifecycle_event:-}:${npm_lifecycle_script:-} in
 esac
 
 # A module that NODE_OPTIONS preloads could print too.
-packaged=$(NODE_OPTIONS='' node -e 'require(path.join(fs.realpathSync(process.argv[1]), "../locate.cjs"))' "$0" </dev/null)
-if [ -n "$packaged" ]; then exec "$packaged" "$@"; fi
+script='console.log(require(path.join(fs.realpathSync(process.argv[1]), "../locate.cjs")).locate())'
+command=$(NODE_OPTIONS='' node -e "$script" "$0" </dev/null)
+exec "$command" "$@"
 
-# npm puts this script first in PATH. The probe fails for it, and for any copy or wrapper of it.
-if [ -n "${FLOTA_LAUNCHER_PROBE:-}" ]; then exit 127; fi
-IFS=:
-for folder in $PATH; do
-  if FLOTA_LAUNCHER_PROBE=1 "${folder:-.}/flota" --version </dev/null >/dev/null 2>&1; then exec "${folder:-.}/flota" "$@"; fi
-done
-
-echo "flota: the command is neither in this installation of the npm package nor in PATH." >&2
-echo "Install a release of the package with its optional dependency flota-cli-PLATFORM," >&2
-echo "or run \`cargo install --locked --path cli\` in a checkout of Flota." >&2
-exit 127
+# */; const command = require('./locate.cjs').locate(); process.execve(command, [command, ...process.argv.slice(2)]);

@@ -1,4 +1,8 @@
-"""Builds the npm packages from the addons and the command's archives in the release."""
+"""Builds the npm packages from the addons and the command's archives in the release.
+
+Each platform gets a tarball that installs alone. For a registry, the package `flota` has no binary. It names one
+package for each platform as an optional dependency, and package managers download only the one that suits.
+"""
 
 import json
 import shutil
@@ -6,48 +10,60 @@ from pathlib import Path
 from typing import Any
 
 import licences
-from common import BINDINGS, Release, run
+from common import BINDINGS, ROOT, Release, run
 
 
 def build(release: Release) -> None:
     # In a copy, because the checkout may hold older addons and compiled files.
-    folder = release.scratch / "npm"
-    shutil.copytree(BINDINGS / "node", folder, ignore=shutil.ignore_patterns("addons", "dist", "node_modules"))
-    run("npm", "ci", "--include=dev", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", cwd=folder)
-    run(folder / "node_modules/.bin/tsc", cwd=folder)
-    shutil.rmtree(folder / "node_modules")
-    licences.write(folder, {"flota-node": BINDINGS})
+    library = release.scratch / "npm"
+    shutil.copytree(BINDINGS / "node", library, ignore=shutil.ignore_patterns("addons", "dist", "node_modules"))
+    run("npm", "ci", "--include=dev", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", cwd=library)
+    run(library / "node_modules/.bin/tsc", cwd=library)
+    shutil.rmtree(library / "node_modules")
+    licences.write_own(library)
+    notices = release.scratch / "npm-notices"
+    notices.mkdir()
+    licences.write(notices, {"flota": ROOT, "flota-node": BINDINGS})
+    pack_all(release, library, notices)
 
-    manifest = json.loads((folder / "package.json").read_bytes())
+
+def pack_all(release: Release, library: Path, notices: Path) -> None:
+    manifest = json.loads((library / "package.json").read_bytes())
     del manifest["scripts"], manifest["devDependencies"]
-    (folder / "addons").mkdir()
-    commands = []
-    for addon in sorted(release.out.glob("*.node")):
-        shutil.move(addon, folder / "addons")
-        commands.append(command_package(release, addon.stem, manifest, folder / "node_modules"))
+    platforms = sorted(addon.stem for addon in release.out.glob("*.node"))
+    for platform in platforms:
+        archive = f"flota-{release.version}-{platform}"
+        binaries = shutil.copytree(notices, release.scratch / f"npm-{platform}")
+        run("tar", "-xzf", release.out / f"{archive}.tar.gz", "--strip-components=1", f"{archive}/flota", cwd=binaries)
+        shutil.move(release.out / f"{platform}.node", binaries / "flota.node")
+        registry_tarball = release.out / f"registry-flota-{platform}-{release.version}.tgz"
+        pack(binaries, platform_manifest(platform, manifest), registry_tarball)
 
-    manifest["optionalDependencies"] = {command.name: release.version for command in commands}
-    # Each command adds 12 MB to a tarball. If there are several, npm should download only one.
-    if len(commands) == 1:
-        manifest["bundleDependencies"] = [commands.pop().name]
-    (folder / "package.json").write_text(json.dumps(manifest, indent=2))
-    for package in (folder, *commands):
-        run("npm", "pack", "--loglevel=warn", "--pack-destination", release.out, cwd=package)
+        alone = shutil.copytree(library, release.scratch / f"npm-alone-{platform}")
+        shutil.copytree(notices, alone, dirs_exist_ok=True)
+        for name, place in (("flota.node", f"addons/{platform}.node"), ("flota", f"bin/{platform}/flota")):
+            (alone / place).parent.mkdir()
+            shutil.move(binaries / name, alone / place)
+        pack(alone, manifest, release.out / (f"{archive}.tgz" if platforms[1:] else f"flota-{release.version}.tgz"))
+
+    manifest["optionalDependencies"] = {f"flota-{platform}": release.version for platform in platforms}
+    pack(library, manifest, release.out / f"registry-flota-{release.version}.tgz")
 
 
-def command_package(release: Release, platform: str, main: dict[str, Any], parent: Path) -> Path:
-    folder = parent / f"flota-cli-{platform}"
-    folder.mkdir(parents=True)
-    run("tar", "-xzf", release.out / f"flota-{release.version}-{platform}.tar.gz", "--strip-components=1", cwd=folder)
+def platform_manifest(platform: str, main: dict[str, Any]) -> dict[str, Any]:
     system, cpu, *libc = platform.split("-")
-    manifest: dict[str, Any] = {
-        "name": folder.name,
-        "description": f"The flota command for {platform}, which the package flota installs",
+    return {
+        "name": f"flota-{platform}",
+        "description": f"The addon and the command for {platform}, which the package flota installs",
         **{field: main[field] for field in ("version", "license", "repository") if field in main},
         "os": [system],
         "cpu": [cpu],
+        **({"libc": libc or ["glibc"]} if system == "linux" else {}),
+        # Yarn's Plug'n'Play keeps other packages in zip files, from which no binary runs.
+        "preferUnplugged": True,
     }
-    if system == "linux":
-        manifest["libc"] = libc or ["glibc"]
+
+
+def pack(folder: Path, manifest: dict[str, Any], tarball: Path) -> None:
     (folder / "package.json").write_text(json.dumps(manifest, indent=2))
-    return folder
+    shutil.move(folder / run("npm", "pack", "--loglevel=warn", cwd=folder), tarball)

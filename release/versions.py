@@ -15,7 +15,7 @@ PLACES = [
     ("bindings/node/package*.json", r'"name": "flota",\s+"version": "(.+)"'),
     ("deploy/helm/flota/Chart.yaml", r'^(?:version|appVersion): "?([^"\n]+)'),
     ("deploy/*.yaml", r"flota-broker:(\d+\.\d+\.\d+)"),
-    ("docs/*.md", r"flota(?:-broker:|-|-cli-[\w-]+-)(\d+\.\d+\.\d+)"),
+    ("docs/*.md", r"flota(?:-broker:|-)(\d+\.\d+\.\d+)"),
     ("CHANGELOG.md", r"\A(?s:.*?)^## (\S+)"),
 ]
 

@@ -1,6 +1,5 @@
 // Loads the addon, and declares its types. The crate `flota-bridge` documents the methods.
 
-import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { type Failure, FlotaError, type Purpose, toError } from './errors';
@@ -103,19 +102,26 @@ export function checked<T>(call: () => T, purpose: Purpose = 'other'): T {
   }
 }
 
-/** Node cannot tell cheaply which C library it uses, but the addon for the other one fails to load. */
+/**
+ * A build or a tarball contains the addon. The package in a registry depends on a package that does.
+ * Node cannot tell cheaply which C library it uses, but the addon for the other one fails to load.
+ */
 function load(): Addon {
   const platform = `${process.platform}-${process.arch}`;
-  const paths = [platform, `${platform}-musl`].map((name) => join(__dirname, '..', 'addons', `${name}.node`));
+  const names = process.platform === 'linux' ? [platform, `${platform}-musl`] : [platform];
+  const paths = names.flatMap((name) => [join(__dirname, '..', 'addons', `${name}.node`), `flota-${name}/flota.node`]);
   const causes: string[] = [];
-  for (const path of paths.filter(existsSync)) {
+  for (const path of paths) {
     try {
       // eslint-disable-next-line @typescript-eslint/no-require-imports -- an addon cannot be imported
       return require(path) as Addon;
     } catch (error) {
-      causes.push(`\n  ${String(error)}`);
+      if ((Object(error) as { code?: unknown }).code !== 'MODULE_NOT_FOUND') causes.push(`\n  ${String(error)}`);
     }
   }
-  const remedy = 'keep the package out of your bundle, or build it on this system (Linux or macOS)';
+  const remedy = /^(linux|darwin)-(x64|arm64)$/.test(platform)
+    ? `install flota on this system with its optional dependency ${names.map((name) => `flota-${name}`).join(' or ')}, `
+      + 'or from a tarball for this system, and keep it out of your bundle'
+    : 'use Linux or macOS, on x86-64 or Arm';
   throw new FlotaError('system', `flota has no usable native addon for ${platform}; ${remedy}${causes.join('')}`);
 }

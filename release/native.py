@@ -2,10 +2,11 @@
 
 import json
 import os
+import re
 import shutil
 import tarfile
+import tomllib
 from pathlib import Path
-from platform import libc_ver
 
 import licences
 from common import BINDINGS, PLATFORMS, ROOT, Failure, Release, run
@@ -69,13 +70,28 @@ def build_wheel(release: Release, platform: str, command: Path) -> None:
     scripts.mkdir(parents=True)
     shutil.copy(command, scripts)
     licences.write(metadata / "licenses", {"flota": ROOT, "flota-python": BINDINGS})
+    retag(metadata / "WHEEL", command)
     run("wheel", "pack", "--dest-dir", release.out, metadata.parent)
 
 
 def wheel_policy(platform: str) -> list[str]:
     if platform.startswith("darwin"):
         return []
-    # maturin would choose the oldest glibc that suits the library, but the command may need a newer one.
-    glibc = "_".join(libc_ver()[1].split(".")[:2])
-    policy = "musllinux_1_2" if platform.endswith("-musl") else f"manylinux_{glibc}"
-    return ["--compatibility", policy, "--auditwheel", "repair"]
+    # For glibc, maturin chooses the oldest version that suits the library.
+    return ["--auditwheel", "repair", *(["--compatibility", "musllinux_1_2"] if platform.endswith("-musl") else [])]
+
+
+def retag(description: Path, command: Path) -> None:
+    """Raises the tags in a WHEEL file to the glibc that the command needs, and to the Python that the package needs.
+
+    maturin sees only the library, which is compiled for an older stable ABI; its Cargo.toml gives the reason.
+    """
+    text = description.read_text()
+    # An old glibc has a second tag with its legacy name, such as manylinux2014.
+    (platform,) = re.findall(r"^Tag: \w+-abi3-(?!manylinux\d)(\w+)", text, re.MULTILINE)
+    if library := re.fullmatch(r"manylinux_2_(\d+)_(\w+)", platform):
+        needed = [library[1], *re.findall(rb"\0GLIBC_2\.(\d+)", command.read_bytes())]
+        platform = f"manylinux_2_{max(map(int, needed))}_{library[2]}"
+    project = tomllib.loads((BINDINGS / "python/pyproject.toml").read_text())["project"]
+    python = project["requires-python"].removeprefix(">=").replace(".", "")
+    description.write_text(re.sub(r"(^Tag: .*\n)+", f"Tag: cp{python}-abi3-{platform}\n", text, flags=re.MULTILINE))

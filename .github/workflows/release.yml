@@ -1,4 +1,5 @@
-# Builds a release for six platforms, and tests it on each. The result is the artifact `release`; nothing is published.
+# Builds a release for six platforms, and tests it on each. The result is the artifact `release`.
+# For a tag, it then publishes the npm packages. RELEASING.md describes how to publish the rest.
 name: Release
 
 on:
@@ -110,12 +111,12 @@ jobs:
       - if: runner.os == 'Linux'
         run: |
           test_in() { docker run --rm --init --volume "$PWD:/flota" --workdir /flota "$1" sh release/test target/dist "${@:2}"; }
-          test_in node:26-${{ matrix.image }} archive npm
+          test_in node:26-${{ matrix.image }} archive npm registry
           test_in python:3.15-${{ matrix.image }} wheel
           # The builder has the oldest C library that the release supports.
           test_in "quay.io/pypa/${{ matrix.builder }}_$(uname -m)" archive
       - if: runner.os == 'macOS'
-        run: release/test target/dist archive npm wheel
+        run: release/test target/dist archive npm registry wheel
 
   # Only a release that has passed everywhere gets the name `release`.
   accept:
@@ -128,3 +129,24 @@ jobs:
           name: release
           pattern: untested
           delete-merged: true
+
+  npm:
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    needs: accept
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    # The environment's required reviewer approves the publication.
+    environment: npm
+    permissions:
+      contents: read
+      # npm's trusted publishing takes this token in place of a stored secret.
+      id-token: write
+    steps:
+      - *checkout
+      - *node
+      - uses: actions/download-artifact@v8
+        with:
+          name: release
+          path: target/dist
+      # Publishes the six platform packages, then the main one.
+      - run: release/publish-npm.sh target/dist

@@ -23,6 +23,7 @@ mod pages {
         Deduplication: "../../docs/deduplication.md",
         Diagnostics: "../../docs/diagnostics.md",
         Embedding: "../../docs/embedding.md",
+        Errors: "../../docs/errors.md",
         ExistingStreams: "../../docs/existing-streams.md",
         GettingStarted: "../../docs/getting-started.md",
         Health: "../../docs/health.md",

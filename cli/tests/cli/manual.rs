@@ -1,12 +1,14 @@
 //! The manual agrees with the code. `.ci/book` checks its links, and `examples/src/lib.rs` compiles its Rust examples.
 
 mod codes;
+mod errors;
 mod features;
 mod flags;
 mod metrics;
+mod options;
 mod pages;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -51,21 +53,33 @@ fn captures(pattern: &str, text: &str) -> Names {
     Regex::new(pattern).unwrap().captures_iter(text).map(|found| found[1].to_string()).collect()
 }
 
-/// The code spans of every table column whose heading ends with `heading`, in any case. Tables may be in doc comments.
-fn column(text: &str, heading: &str) -> Names {
-    let mut names = Names::new();
-    // `None` outside a table, and `Some(None)` in a table without the column.
-    let mut position = None;
+/// The section of a page under a second-level heading.
+fn section(page: &str, heading: &str) -> String {
+    let text = read(page);
+    let found = text.split("\n## ").find(|section| section.lines().next() == Some(heading));
+    found.unwrap_or_else(|| panic!("{page} has no section {heading}")).to_string()
+}
+
+/// The cells of every table row, by their column's heading in lower case. Tables may be in doc comments.
+fn rows(text: &str) -> Vec<BTreeMap<String, String>> {
+    let (mut rows, mut headings) = (Vec::new(), Vec::new());
     for line in text.lines().map(|line| line.trim_start_matches("//!").trim()) {
-        let mut cells = line.split('|').map(str::trim);
-        match position {
-            _ if !line.starts_with('|') => position = None,
-            None => position = Some(cells.position(|cell| cell.to_lowercase().ends_with(heading))),
-            Some(Some(index)) => names.extend(captures("`([^`]+)`", cells.nth(index).unwrap_or_default())),
-            Some(None) => {}
+        let cells = line.split('|').map(str::trim);
+        if !line.starts_with('|') {
+            headings.clear();
+        } else if headings.is_empty() {
+            headings.extend(cells.map(str::to_lowercase));
+        } else if line.contains(char::is_alphanumeric) {
+            rows.push(headings.iter().cloned().zip(cells.map(String::from)).collect());
         }
     }
-    names
+    rows
+}
+
+/// The code spans of every table column whose heading ends with `heading`, in any case.
+fn column(text: &str, heading: &str) -> Names {
+    let cells = rows(text).into_iter().flatten().filter(|(column, _)| column.ends_with(heading));
+    captures("`([^`]+)`", &cells.map(|(_, cell)| cell + "\n").collect::<String>())
 }
 
 /// Fails unless `place` lists all of `required`, and only names that are `known`.

@@ -3,7 +3,7 @@
 use super::{Names, assert_lists, captures, column, files, read, sources};
 
 const DOCTOR: [&str; 2] = ["core/src/driver/admin/doctor.rs", "core/src/driver/admin/doctor"];
-/// The codes of errors are no diagnostics, and the API docs list them.
+/// The codes of errors are no diagnostics, and `docs/errors.md` lists them.
 const ERROR_KINDS: &str = "core/src/driver/error.rs";
 /// Captures the code argument of a `Diagnostic`.
 const DIAGNOSTIC: &str = r"Diagnostic::(?:info|warning|error)\(\s*([^,\s]+),";

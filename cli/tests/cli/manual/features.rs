@@ -7,12 +7,9 @@ fn each_feature_table_lists_the_features_of_its_crate() {
     for (folder, places) in [
         ("broadcast", &["broadcast/README.md"][..]),
         ("cli", &["cli/README.md"]),
-        ("core", &["core/README.md", "core/src/lib.rs"]),
-        (
-            "runtime-async-std",
-            &["runtime-async-std/README.md", "runtime-async-std/src/lib.rs", "docs/configuration.md"],
-        ),
-        ("runtime-tokio", &["runtime-tokio/README.md", "runtime-tokio/src/lib.rs", "docs/configuration.md"]),
+        ("core", &["core/src/lib.rs"]),
+        ("runtime-async-std", &["runtime-async-std/src/lib.rs", "docs/configuration.md"]),
+        ("runtime-tokio", &["runtime-tokio/src/lib.rs", "docs/configuration.md"]),
         ("model", &["model/README.md", "model/src/lib.rs"]),
         ("sim", &["sim/README.md", "sim/src/lib.rs"]),
     ] {

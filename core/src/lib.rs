@@ -29,6 +29,7 @@
 //! | `lists` | the client for list queues compatible with `@imqueue/core` |
 //! | `cron` | recurring jobs by cron expression and time zone |
 //! | `metrics` | counters, gauges and histograms, through the `metrics` facade |
+//! | `signal` | `Worker::run_until_signal`, which stops a worker on `SIGTERM` or Ctrl-C |
 //! | `tls` | TLS with rustls and the `ring` crypto provider |
 //! | `tls-no-provider` | TLS with the rustls provider that the application installs |
 //! | `conformance` | a test suite for runtime adapters |

@@ -40,6 +40,7 @@
 //! | `lists` | List queues that interoperate with `@imqueue/core`; implies `serde` |
 //! | `cron` | Recurring jobs by cron expression and time zone |
 //! | `metrics` | Counters, gauges and histograms, through the `metrics` facade |
+//! | `signal` | `Worker::run_until_signal`, which stops a worker on `SIGTERM` or Ctrl-C |
 //! | `tls` | TLS with rustls and the ring crypto provider; needs a C compiler |
 //! | `tls-no-provider` | TLS with the crypto provider that your application installs as the rustls default |
 

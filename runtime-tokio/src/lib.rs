@@ -14,7 +14,7 @@
 //! - **Run many kinds of jobs.** `Client::tasks` returns `Tasks`, typed functions with results (feature `serde`).
 //! - **Retry.** A handler's error retries the message, as [`Group::retry`] and [`Group::max_deliveries`] specify. A
 //!   [`Reject`] dead-letters it immediately.
-//! - **Shut down.** [`Worker::run_until`] stops your handlers on a signal, and [`Client::close`] flushes the rest.
+//! - **Shut down.** A [`Worker`] stops your handlers on `SIGTERM` (feature `signal`), and [`Client::close`] flushes the rest.
 //! - **Keep order.** [`Group::order`] handles the messages of each key one at a time.
 //! - **Reach every instance.** [`Client::broadcast`] returns a [`Broadcast`] channel, which a [`Listener`] reads.
 //! - **Call a service.** [`Client::service`] returns a [`Service`], to call it or to serve each [`Request`].
@@ -67,6 +67,7 @@
 //! | `lists` | List queues that interoperate with `@imqueue/core`; implies `serde` |
 //! | `cron` | Recurring jobs by cron expression and time zone |
 //! | `metrics` | Counters, gauges and histograms, through the `metrics` facade |
+//! | `signal` | `Worker::run_until_signal`, which stops a worker on `SIGTERM` or Ctrl-C |
 //! | `tls` | TLS with rustls and the ring crypto provider; needs a C compiler |
 //! | `tls-no-provider` | TLS with the crypto provider that your application installs as the rustls default |
 

@@ -1,5 +1,8 @@
 //! Several runners that stop together.
 
+#[cfg(feature = "signal")]
+mod signal;
+
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
@@ -12,6 +15,9 @@ use super::client::run::{Run, Stopper, Stopping};
 use crate::driver::{Recurring, RecurringRun};
 
 /// Runs any mix of [runners](Run), recurring jobs and your own tasks until a signal or an error, and then stops them cleanly.
+///
+/// With the feature `signal`, `run_until_signal()` stops the worker on `SIGTERM` or Ctrl-C. [`run_until`](Self::run_until)
+/// takes any other reason to stop.
 ///
 /// ```
 /// # use flota_core::driver::{Client, Error, HandlerResult, Job, Request, Worker};

@@ -20,8 +20,8 @@
 //! TLS needs no change to the code: build `flota-tokio` with the feature `tls`, set `FLOTA_BROKERS=rediss://HOST:PORT`
 //! and, for a private certificate authority, `FLOTA_TLS_CA=ca.pem`.
 //!
-//! To copy this file into your own project, add these dependencies: `flota-tokio` (feature `serde`), `anyhow`, `serde`
-//! (`derive`), `tokio` (`macros`, `rt-multi-thread`, `signal`, `sync`), `tracing` and `tracing-subscriber`.
+//! To copy this file into your own project, add these dependencies: `flota-tokio` (features `serde` and `signal`), `anyhow`,
+//! `serde` (`derive`), `tokio` (`macros`, `rt-multi-thread`, `sync`), `tracing` and `tracing-subscriber`.
 
 use std::collections::{HashMap, HashSet};
 use std::io::{self, IsTerminal};
@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use flota_tokio::{Client, Job, Options, Reject, Request, Service, Worker};
+use flota_tokio::{Client, Job, Options, Reject, Request, Service, Stopping, Worker};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tracing::{Instrument, info, info_span};
@@ -70,17 +70,23 @@ struct App {
 async fn main() -> anyhow::Result<()> {
     // Flota logs through `tracing`. Without a subscriber, lost connections and failed handlers go unnoticed.
     tracing_subscriber::fmt().with_ansi(io::stdout().is_terminal()).init();
-    let shutdown = shutdown_signal().context("installing signal handlers")?;
 
     // Reads FLOTA_BROKERS, FLOTA_PASSWORD, FLOTA_TLS_CA and the other FLOTA_* variables. The client connects and reconnects
     // in the background. The wait reports a wrong password or address at startup.
     let client = flota_tokio::connect_with(Options::from_env()?).await?;
     client.ready_within(Duration::from_secs(10)).await?;
-    run(client, shutdown).await
+
+    // On SIGTERM or Ctrl-C, each runner fetches no more messages, returns the prefetched ones and waits for its handlers.
+    worker(&client).run_until_signal().await?;
+
+    // Flushes any remaining sends and closes the connections.
+    let report = client.close(Duration::from_secs(5)).await?;
+    info!(unfinished = report.failed, "stopped");
+    Ok(())
 }
 
-/// Runs the service until `shutdown` completes. The tests in `tests/run/apps.rs` call this function in the simulator.
-pub(crate) async fn run(client: Client, shutdown: impl Future) -> anyhow::Result<()> {
+/// Everything that the service runs. The tests in `tests/run/apps.rs` run this worker in the simulator.
+pub(crate) fn worker(client: &Client) -> Worker<'static> {
     let app = Arc::new(App {
         inventory: Mutex::new(Inventory::sample()),
         payments: client.service("payments").timeout(Duration::from_secs(15)),
@@ -106,18 +112,12 @@ pub(crate) async fn run(client: Client, shutdown: impl Future) -> anyhow::Result
             handle(Arc::clone(&app), order).instrument(span)
         });
 
-    // After the signal, each runner fetches no more messages, returns the prefetched ones and waits for its handlers.
-    info!("waiting for orders");
-    let signal = async {
-        shutdown.await;
+    Worker::new().with(consumer).with(stock).with(async |stop: Stopping| {
+        info!("waiting for orders");
+        stop.await;
         info!("shutting down");
-    };
-    Worker::new().with(consumer).with(stock).run_until(signal).await?;
-
-    // Flushes any remaining sends and closes the connections.
-    let report = client.close(Duration::from_secs(5)).await?;
-    info!(unfinished = report.failed, "stopped");
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Handles one order. The result decides what happens to the message:
@@ -193,29 +193,4 @@ impl Inventory {
             item.available += order.quantity;
         }
     }
-}
-
-/// Returns a future that completes on SIGTERM or Ctrl-C. The handlers are installed immediately, so that a signal during
-/// startup is not missed.
-#[cfg(unix)]
-fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
-    use tokio::signal::unix::{SignalKind, signal};
-
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
-}
-
-/// Returns a future that completes on Ctrl-C. Windows has no SIGTERM.
-#[cfg(windows)]
-fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
-    let mut interrupt = tokio::signal::windows::ctrl_c()?;
-    Ok(async move {
-        interrupt.recv().await;
-    })
 }

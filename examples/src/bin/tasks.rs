@@ -6,7 +6,7 @@
 //! cargo run -p flota-examples --bin tasks -- work maths &
 //! cargo run -p flota-examples --bin tasks -- send maths 1 3    # doubles 3 numbers, from 1 on
 //! flota send maths '{"n": 7}' --header flota-task=double
-//! kill -INT $!
+//! kill $!
 //! ```
 
 use std::io;
@@ -15,7 +15,6 @@ use std::time::Duration;
 use anyhow::bail;
 use flota_tokio::{Job, Options, Task, Tasks, Worker};
 use serde::{Deserialize, Serialize};
-use tokio::signal::ctrl_c;
 
 #[derive(Deserialize, Serialize)]
 struct Double {
@@ -30,7 +29,7 @@ async fn double(Double { n }: Double, _: Job) -> anyhow::Result<i64> {
 }
 
 async fn work(tasks: Tasks) -> anyhow::Result<()> {
-    Ok(Worker::new().with(tasks.handler(DOUBLE, double).run()).run_until(ctrl_c()).await?)
+    Ok(Worker::new().with(tasks.handler(DOUBLE, double).run()).run_until_signal().await?)
 }
 
 async fn send(tasks: Tasks, first: i64, count: usize) -> anyhow::Result<()> {

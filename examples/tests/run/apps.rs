@@ -35,7 +35,7 @@ async fn order(client: &Client, id: u64, item: &str, quantity: u32) -> HandlerRe
 #[test]
 fn an_order_without_stock_is_retried_and_then_dead_lettered() {
     apps::test(async |client, env| {
-        tokio::spawn(orders::run(client.clone(), env.stopping()));
+        tokio::spawn(orders::worker(&client).run_until(env.stopping()));
         order(&client, 1, "pear", 50).await?;
         env.settle().await;
         let dead = &env.dead_letters("orders")[0];
@@ -50,7 +50,7 @@ fn shop(seed: u64) -> Apps {
     Apps::new(seed)
         .brokers(3)
         .replicas()
-        .service("orders", 2, |client, env| orders::run(client, env.stopping()))
+        .service("orders", 2, |client, env| orders::worker(&client).run_until(env.stopping()))
         .service("payments", 2, |client, _| payments(client, charges))
         .chaos()
         .test(async move |client, env| {

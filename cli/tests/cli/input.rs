@@ -117,6 +117,21 @@ fn broken_json_is_pushed_as_a_string_with_a_warning() {
 }
 
 #[test]
+fn indented_json_is_sent_line_by_line_with_one_warning() {
+    require_redis!();
+    let redis = Redis::start();
+    for verb in ["send", "publish"] {
+        for input in ["[\n  {\n    \"id\": 1\n  }\n]\n", "{\r\n  \"id\": 1\r\n}\r\n", "[{\n  \"id\": 1\n}]\n"] {
+            let said = at(&redis, &[verb, "t"], input.as_bytes()).succeeded();
+            assert!(said.log().lines().count() == 1 && said.err.contains("line 1 starts a JSON value"), "{said:?}");
+            assert_eq!(at(&redis, &[verb, "t", "-"], input.as_bytes()).succeeded().log(), "");
+            assert_eq!(at(&redis, &[verb, "t", "--raw"], input.as_bytes()).succeeded().log(), "");
+        }
+        assert_eq!(at(&redis, &[verb, "t"], b"{}\n[]\n{\"id\":1}\n[INFO] ready\n").succeeded().log(), "");
+    }
+}
+
+#[test]
 fn an_oversized_line_fails_alone() {
     require_redis!();
     let redis = Redis::start();

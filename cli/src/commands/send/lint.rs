@@ -1,7 +1,7 @@
 //! Warns about input that is sent as it is but is probably a mistake.
 //!
 //! A warning names the first line of its kind (the first ten with broken JSON), and the total follows at the end. Plain
-//! text for `push` is reported once, if other lines are JSON objects. With `--raw`, only `broken_json` is reported.
+//! text for `push` is reported once, if other lines are JSON objects. With `--raw`, only `push` reports `broken_json`.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +32,8 @@ enum Finding {
     InnerBom,
     BareCr,
     BrokenJson,
+    /// The first line of a JSON value that spans several, where any bytes can be sent.
+    IndentedJson,
     /// Plain text among JSON objects, such as a comment or a heading.
     Mixed,
 }
@@ -55,6 +57,8 @@ impl Lint {
             self.warn(Finding::BrokenJson, line, &format!(" ({error})"));
         } else if self.format == Format::Json && !self.counts.contains_key(&Finding::Mixed) {
             self.check_mixed(line, body);
+        } else if self.lines && !self.raw && opens_json(body) {
+            self.warn(Finding::IndentedJson, line, "");
         }
     }
 
@@ -85,6 +89,10 @@ impl Lint {
                 "it is pushed as a string. Put each JSON value on one line, for example with `jq -c .`"
             }
             Finding::BrokenJson | Finding::Mixed => "it is pushed as a string",
+            Finding::IndentedJson => {
+                "each of its lines is sent as a message. Use `jq -c '.[]'` to send the elements of an array, `jq -c .` \
+                 to send whole values, or the body `-` to send all input as one message"
+            }
         };
         tracing::warn!(code = finding.code(), "{} {}{detail}: {consequence}", self.subject(line), finding.text());
     }
@@ -102,7 +110,7 @@ impl Finding {
         match self {
             Self::Blank => "blank_line",
             Self::Utf16 | Self::InnerBom | Self::BareCr => "input_encoding",
-            Self::BrokenJson | Self::Mixed => "broken_json",
+            Self::BrokenJson | Self::IndentedJson | Self::Mixed => "broken_json",
         }
     }
 
@@ -113,6 +121,7 @@ impl Finding {
             Self::InnerBom => "starts with a byte order mark",
             Self::BareCr => "contains a CR without an LF",
             Self::BrokenJson => "looks like broken JSON",
+            Self::IndentedJson => "starts a JSON value that spans several lines",
             Self::Mixed => "is not JSON, although other lines are JSON objects",
         }
     }
@@ -124,6 +133,7 @@ impl Finding {
             Self::InnerBom => "start with a byte order mark",
             Self::BareCr => "contain a CR without an LF",
             Self::BrokenJson | Self::Mixed => "look like broken JSON",
+            Self::IndentedJson => "start a JSON value that spans several lines",
         }
     }
 
@@ -144,6 +154,11 @@ fn line_finding(line: u64, body: &[u8]) -> Option<Finding> {
         _ if body.trim_ascii_end().contains(&b'\r') => Some(Finding::BareCr),
         _ => None,
     }
+}
+
+/// Whether the line holds only opening brackets, as the first line of indented JSON does.
+fn opens_json(body: &[u8]) -> bool {
+    matches!(body.first(), Some(b'[' | b'{')) && body.iter().all(|byte| b"[{ \t".contains(byte))
 }
 
 /// The parse error of a text that was probably meant to be JSON. `[INFO] ready` and `"a","b"` were not.

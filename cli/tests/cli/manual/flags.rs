@@ -67,10 +67,10 @@ fn every_command_line_in_an_example_parses() {
     let mut checked = 0;
     for page in pages() {
         for block in block.captures_iter(&read(&page)) {
-            for line in captures(command, &block[1].replace("\\\n", " ")) {
+            for line in captures(command, &block[1].replace("\\\n", " ").replace(" 2>", " >")) {
                 // The shell would expand this variable.
                 let line = line.replace("$id", "01a2c050-f300-76f5-89fa-b92776d4fe15");
-                let mut words = shlex::split(line.trim_end_matches(" 2")).unwrap();
+                let mut words = shlex::split(&line).unwrap();
                 // The parser rejects an unknown flag or a bad value before it reaches this flag, which runs nothing.
                 words.push("--help".into());
                 let said = run(&words.iter().map(String::as_str).collect::<Vec<_>>(), b"");

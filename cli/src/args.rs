@@ -21,6 +21,7 @@ mod lines;
 mod lists;
 mod messages;
 mod metrics;
+mod misplaced;
 mod roster;
 mod scheduled;
 mod services;
@@ -31,8 +32,10 @@ mod topics;
 mod values;
 mod yes;
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 
+use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
@@ -81,6 +84,18 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
+impl Cli {
+    /// Parses a command line. The error of a request for help is the help.
+    pub(crate) fn of(given: &[OsString]) -> Result<Self, clap::Error> {
+        Self::try_parse_from(given).map_err(|error| match error.kind() {
+            ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                help::with_sections().try_get_matches_from(given).err().unwrap_or(error)
+            }
+            _ => misplaced::with_tip(error, given),
+        })
+    }
+}
+
 /// The log level.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Logging")]
@@ -93,24 +108,22 @@ pub(crate) struct LogArgs {
     pub(crate) quiet: bool,
 }
 
-/// The subcommands, in the order of the help. Each takes its help text from its argument struct.
+/// The subcommands, in the order of the help, which `help::SECTIONS` divides. Each takes its help text from its argument struct.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Demo(demo::DemoArgs),
     Dev(DevArgs),
     Send(SendArgs),
-    Recur(Box<RecurArgs>),
     Consume(Box<ConsumeArgs>),
-    Tail(TailArgs),
+    Recur(Box<RecurArgs>),
     Topics(TopicsArgs),
-    Topic(TopicArgs),
     Groups(Box<GroupsArgs>),
     Jobs(Box<JobsArgs>),
     Job(Box<JobArgs>),
     Dlq(DlqArgs),
     Scheduled(ScheduledArgs),
-    Doctor(DoctorArgs),
-    Dash(DashArgs),
+    Tail(TailArgs),
+    Topic(TopicArgs),
     Publish(PublishArgs),
     Subscribe(SubscribeArgs),
     Call(CallArgs),
@@ -119,8 +132,10 @@ pub(crate) enum Command {
     Push(PushArgs),
     Pop(PopArgs),
     Clear(ClearArgs),
-    Announce(AnnounceArgs),
+    Doctor(DoctorArgs),
+    Dash(DashArgs),
     Watch(WatchArgs),
+    Announce(AnnounceArgs),
     Drain(DrainArgs),
     Roster(Box<RosterArgs>),
     Decode(DecodeArgs),

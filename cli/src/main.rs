@@ -41,8 +41,8 @@ use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::CommandFactory;
 use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::args::{Cli, Command};
@@ -63,7 +63,7 @@ fn main() -> ExitCode {
 
 fn parse_and_run() -> ExitCode {
     let given = args::with_discover_joined(std::env::args_os());
-    let cli = match Cli::try_parse_from(&given) {
+    let cli = match Cli::of(&given) {
         Ok(cli) => cli,
         Err(error) => return report_parse_error(&error, &given),
     };
@@ -94,8 +94,9 @@ fn report_parse_error(error: &clap::Error, given: &[OsString]) -> ExitCode {
     }
     // The first paragraph is the error; the rest is usage text.
     let message: Vec<&str> = text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect();
+    let tip = text.lines().filter_map(|line| line.strip_prefix("  tip: ")).next_back();
     Failure::usage(message.join(" ").trim_start_matches("error: "))
-        .hint("run `flota help` or `flota help COMMAND` for usage")
+        .hint(tip.unwrap_or("run `flota help` or `flota help COMMAND` for usage"))
         .report(true)
 }
 

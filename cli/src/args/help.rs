@@ -1,8 +1,40 @@
-//! The `Examples` section that ends the help of every command.
+//! The parts of the help that clap lacks: headings in the list of commands, and examples.
 
 use std::fmt::Write as _;
 
 use clap::builder::{StyledStr, Styles};
+use clap::{Command, CommandFactory};
+
+use super::Cli;
+
+/// The first command of each section, and the section's heading.
+const SECTIONS: [(&str, &str); 7] = [
+    ("demo", "Try Flota"),
+    ("send", "Send and run jobs"),
+    ("topics", "Inspect and manage jobs"),
+    ("publish", "Broadcast, request-reply and HTTP"),
+    ("push", "List queues"),
+    ("doctor", "Operate brokers"),
+    ("completion", "Other"),
+];
+
+/// The command `flota`, whose help lists the subcommands in sections.
+pub(super) fn with_sections() -> Command {
+    let styles = Styles::default();
+    let (header, literal) = (*styles.get_header(), *styles.get_literal());
+    let list = Cli::command().help_template("Commands:\n{subcommands}").render_help();
+    // The list has no blank line, because scripts take that for its end.
+    let mut template = format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{header}Commands:{header:#}\n");
+    for line in list.ansi().to_string().lines().skip(1) {
+        let starts = |(first, _): &&(&str, &str)| line.starts_with(&format!("  {literal}{first}{literal:#} "));
+        if let Some((_, heading)) = SECTIONS.iter().find(starts) {
+            let _ = writeln!(template, " {header}{heading}{header:#}");
+        }
+        let _ = writeln!(template, "{line}");
+    }
+    let _ = write!(template, "\n{header}Options:{header:#}\n{{options}}{{after-help}}");
+    Cli::command().help_template(template)
+}
 
 /// Formats pairs of a description and a shell command. Tests parse each command and check that it fits in 80 columns.
 pub(crate) fn examples(examples: &[(&str, &str)]) -> StyledStr {

@@ -1,0 +1,52 @@
+//! Finds the command that was meant by one whose subcommand is missing or belongs to another command.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{ArgMatches, CommandFactory};
+
+use super::Cli;
+
+/// Commands whose names differ only by the plural.
+const TWINS: [[&str; 2]; 2] = [["topic", "topics"], ["job", "jobs"]];
+/// What other programs call a subcommand that only reads.
+const READS: [&str; 4] = ["list", "ls", "show", "get"];
+
+/// Adds a tip to the error if a small change to the first words makes the command line valid.
+pub(super) fn with_tip(mut error: clap::Error, given: &[OsString]) -> clap::Error {
+    let is_misplaced = match error.kind() {
+        ErrorKind::InvalidSubcommand => true,
+        ErrorKind::ArgumentConflict | ErrorKind::UnknownArgument => error.get(ContextKind::SuggestedArg).is_none(),
+        _ => false,
+    };
+    if let Some(meant) = is_misplaced.then(|| meant(given)).flatten() {
+        let tip = format!("did you mean `{meant}`?");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
+
+/// The names of the first valid variation. They leave out the arguments, which can hold a password.
+fn meant(given: &[OsString]) -> Option<String> {
+    // No flag before the command takes a value.
+    let at = given.iter().skip(1).position(|word| !word.as_encoded_bytes().starts_with(b"-"))? + 1;
+    let (command, rest) = (given[at].to_str()?, &given[at + 1..]);
+    let twin =
+        TWINS.iter().find(|twins| twins.contains(&command)).and_then(|twins| twins.iter().find(|it| **it != command));
+    // A word such as `list` is left out first, or it would be taken for the name of a topic.
+    let is_read = rest.first().is_some_and(|word| READS.iter().any(|read| word == read));
+    let rests = is_read.then(|| &rest[1..]).into_iter().chain([rest]);
+    let heads =
+        [twin.map(|twin| vec![*twin]), Some(vec![command]), Some(vec![command, "list"]), Some(vec![command, "show"])];
+    let mut variations = rests.flat_map(|rest| heads.iter().flatten().map(move |head| (head, rest)));
+    let mut parser = Cli::command();
+    variations.find_map(|(head, rest)| {
+        let words = ["flota"].iter().chain(head).map(OsString::from).chain(rest.iter().cloned());
+        parser.try_get_matches_from_mut(words).ok().map(|matches| names(&matches))
+    })
+}
+
+fn names(matches: &ArgMatches) -> String {
+    let nested = std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand());
+    nested.fold("flota".to_string(), |names, (name, _)| format!("{names} {name}"))
+}

@@ -28,6 +28,9 @@ const DISCOVERY_QUIET: Duration = Duration::from_millis(1_200);
 
 const TOGETHER: Duration = Duration::from_millis(30);
 
+/// How long a command waits for a broker before it says so. The client reports a send or a consumer after the same time.
+const SILENT_WAIT: Duration = Duration::from_secs(5);
+
 /// How often a command that has no broker yet asks whether its bootstrap addresses have rejected it.
 const REJECTION_POLL: Duration = Duration::from_millis(50);
 
@@ -88,7 +91,11 @@ impl Fleet {
     pub(crate) async fn wait_for_announced(&self) -> Result<(), Failure> {
         let begun = Instant::now();
         let deadline = begun + self.wait();
-        if !self.first_ready(deadline).await? {
+        let is_ready = tokio::select! {
+            is_ready = self.first_ready(deadline) => is_ready?,
+            Err(stopped) = self.report_wait() => return Err(stopped),
+        };
+        if !is_ready {
             return Err(self.no_broker_error(begun.elapsed()).await?);
         }
         self.complete(deadline).await?;
@@ -101,6 +108,30 @@ impl Fleet {
             );
         }
         Ok(())
+    }
+
+    /// Says why no broker is ready after [`SILENT_WAIT`], unless the wait is about to end with the same explanation.
+    async fn report_wait(&self) -> Result<(), Failure> {
+        if self.wait() >= 2 * SILENT_WAIT {
+            tokio::time::sleep(SILENT_WAIT).await;
+            let why = self.no_broker_error(SILENT_WAIT).await?;
+            let (cause, remedy) = (why.in_one_line(), why.remedy().unwrap_or_default());
+            tracing::warn!(code = "no_broker", "waiting for up to {}: {cause}; {remedy}", rounded(self.wait()));
+        }
+        Ok(())
+    }
+
+    /// Waits briefly until a broker is ready, or every broker of a fixed fleet has failed to connect.
+    pub(crate) async fn wait_for_first(&self) -> Result<(), Failure> {
+        let is_fixed = !self.discovers() && !self.bootstraps;
+        let all_failed = |fleet: &[BrokerInfo]| is_fixed && fleet.iter().all(|broker| broker.unready.is_some());
+        let deadline = Instant::now() + DISCOVERY_QUIET.min(self.wait() / 2);
+        self.until(deadline, |fleet| any_ready(fleet) || all_failed(fleet)).await.map(drop)
+    }
+
+    /// Waits briefly for the brokers that are known and still connecting.
+    pub(crate) async fn wait_for_connecting(&self, limit: Duration) -> Result<(), Failure> {
+        self.until(Instant::now() + limit, all_judged).await.map(drop)
     }
 
     /// Waits briefly for discovery to complete, so that the following work is spread over all brokers. It does not fail
@@ -191,7 +222,6 @@ impl Fleet {
 
     /// Waits until no new broker has appeared for [`DISCOVERY_QUIET`] and each broker is ready or has failed to connect.
     async fn complete(&self, deadline: Instant) -> Result<(), Failure> {
-        let judged = |fleet: &[BrokerInfo]| fleet.iter().all(|broker| broker.ready || broker.unready.is_some());
         if self.config.discovery.is_some() {
             let mut known = self.client.fleet().len();
             let quiet = || Instant::now() + DISCOVERY_QUIET;
@@ -199,7 +229,7 @@ impl Fleet {
                 known = self.client.fleet().len();
             }
         }
-        self.until(deadline, judged).await?;
+        self.until(deadline, all_judged).await?;
         Ok(())
     }
 
@@ -258,6 +288,10 @@ pub(crate) fn caused_by(failure: Failure, cause: &Diagnostic) -> Failure {
 
 pub(crate) fn any_ready(fleet: &[BrokerInfo]) -> bool {
     fleet.iter().any(|broker| broker.ready)
+}
+
+fn all_judged(fleet: &[BrokerInfo]) -> bool {
+    fleet.iter().all(|broker| broker.ready || broker.unready.is_some())
 }
 
 fn all_rejected(fleet: &[BrokerInfo]) -> bool {

@@ -14,6 +14,9 @@ use crate::suggest;
 /// How long to search for a similar name. Listing all names scans every broker.
 const SEARCH: Duration = Duration::from_secs(1);
 
+/// How long a send or a consumer waits for the brokers that are still connecting, before it calls a name new.
+const CONNECTING: Duration = Duration::from_millis(200);
+
 /// A name that was not found.
 pub(crate) struct Unknown {
     code: &'static str,
@@ -32,6 +35,41 @@ impl Unknown {
 /// Warns if the topic does not exist. Call it before a change that could create or delete the topic.
 pub(crate) async fn warn_of_topic(fleet: &Fleet, topic: &str) {
     find(fleet, topic, None).await.inspect(Unknown::warn);
+}
+
+/// Warns if the command is about to create a topic or a group whose name resembles an existing one. Other new names are
+/// normal. The check takes at most twice [`SEARCH`].
+pub(crate) async fn warn_of_new_name(fleet: &Fleet, topic: &str, group: Option<&str>) {
+    let check = async {
+        // Only a send or a consumer with a suspicious name waits for the other brokers.
+        similar_name(fleet, topic, group).await?;
+        fleet.wait_for_connecting(CONNECTING).await.ok()?;
+        similar_name(fleet, topic, group).await
+    };
+    if let Ok(Some((code, text))) = timeout(fleet.wait().min(2 * SEARCH), check).await {
+        tracing::warn!(code, "{text}");
+    }
+}
+
+/// The code and the text of the warning of [`warn_of_new_name`].
+async fn similar_name(fleet: &Fleet, topic: &str, group: Option<&str>) -> Option<(&'static str, String)> {
+    let admin = admin(fleet);
+    if group.is_none() && admin.has_settings(topic).await.ok()? {
+        return None;
+    }
+    let Some(groups) = groups_of(&admin, topic).await.ok()? else {
+        if flota_core::key::adopted_stream(topic).is_some() {
+            return None;
+        }
+        let topics = admin.topic_snapshots(None).await.ok()?;
+        let advice = suggestion(topic, topics.iter().map(|other| other.name.as_str()))?;
+        return Some(("unknown_topic", format!("creating topic {topic}; {advice}")));
+    };
+    let group = group.filter(|group| !groups.iter().any(|known| known == group))?;
+    let advice = suggestion(group, groups.iter().map(String::as_str))?;
+    let delete = suggest::command("groups delete", &[topic, group]);
+    let cost = format!("The topic keeps each message until this group has handled it too; {delete} removes the group");
+    Some(("unknown_group", format!("creating group {group} of topic {topic}; {advice} {cost}")))
 }
 
 /// Like [`warn_of_topic`], and also warns if `group` neither exists nor has left dead letters.

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, ValueEnum};
+use flota_core::time::Wall;
 
 use super::controls::PriorityArgs;
 use super::examples;
@@ -12,7 +13,7 @@ use super::limits::LimitArgs;
 use super::lines::LineArgs;
 use super::metrics::MetricsArgs;
 use super::source::SourceArgs;
-use super::values::{count, header, name, positive_seconds, rate, seconds};
+use super::values::{count, due_time, header, name, positive_seconds, rate, seconds};
 
 /// Send messages to a topic
 ///
@@ -25,6 +26,7 @@ use super::values::{count, header, name, positive_seconds, rate, seconds};
     ("Send a whole file as one message", "flota send invoices - < invoice.pdf"),
     ("Keep one customer's messages in order", r#"flota send orders "4 apples" --key customer-42 --partitions 8"#),
     ("Deliver a message in 10 minutes", r#"flota send reminders "call back" --delay 10m"#),
+    ("Deliver a message at a given time", r#"flota send reminders "call back" --at 2030-03-01T09:00:00Z"#),
     ("Keep the id, to cancel the message later", r#"id=$(flota send reminders "call back" --delay 1h --print-ids)"#),
     ("Wait until a replica has the message", r#"flota send payments "invoice 4711" --replicas 1"#),
 ]))]
@@ -47,6 +49,10 @@ pub(crate) struct SendArgs {
     /// Delay delivery by DURATION, such as 30s or 2h; the broker stores the message until then [default: no delay]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) delay: Option<Duration>,
+    /// Delay delivery until TIME on the broker's clock, such as 2030-03-01T09:00:00+01:00 (RFC 3339); a time without a
+    /// zone is in UTC [default: no delay]
+    #[arg(long, value_name = "TIME", value_parser = due_time, conflicts_with_all = ["delay", "debounce"])]
+    pub(crate) at: Option<Wall>,
     /// Delay delivery by DURATION, such as 5s, and replace the waiting message that has the same --key, so that a burst
     /// yields only its last message [default: off]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds, requires = "key", conflicts_with = "delay")]
@@ -160,9 +166,16 @@ pub(crate) struct ConsumeArgs {
     /// 15s, minimum 3s]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) claim_after: Option<Duration>,
-    /// Dead-letter a message after N failed deliveries
+    /// Dead-letter a message after N failed attempts
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = count::<u32>(1..))]
     pub(crate) max_deliveries: u32,
+    /// The delay before the first retry; it doubles with each attempt, and a retry waits between half and all of it
+    /// [default: 1s, or --retry-max-delay if that is shorter]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    pub(crate) retry_delay: Option<Duration>,
+    /// The longest delay before a retry [default: 5m, or --retry-delay if that is longer]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    pub(crate) retry_max_delay: Option<Duration>,
     /// Skip messages whose id this group has handled in the last DURATION, such as 10m [default: off]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) dedupe: Option<Duration>,
@@ -193,7 +206,7 @@ pub(crate) struct ConsumeArgs {
     /// Kill a command and its descendants, or abort a request, after DURATION, and retry the message
     #[arg(long, value_name = "DURATION", default_value = "25s", requires = "handler", value_parser = positive_seconds)]
     pub(crate) handler_timeout: Duration,
-    /// Postpone the message without using a delivery if the command exits with STATUS, such as 75 [default: none]
+    /// Postpone the message without using an attempt if the command exits with STATUS, such as 75 [default: none]
     #[arg(long, value_name = "STATUS", requires = "exec", value_parser = count::<u8>(1..=125))]
     pub(crate) snooze_exit: Option<u8>,
     /// How long --snooze-exit postpones a message, unless the last line of the command's standard error is a duration

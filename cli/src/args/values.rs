@@ -57,6 +57,14 @@ pub(super) fn moment(text: &str) -> Result<Moment, String> {
     parse::moment(text).or_else(|error| by_clock(text, wall_ms()).ok_or_else(|| error.to_string()))
 }
 
+/// A date with an optional time. An age or a time of day would stand for the past.
+pub(super) fn due_time(text: &str) -> Result<Wall, String> {
+    match parse::moment(text) {
+        Ok(Moment::At(time)) => Ok(time),
+        _ => Err("expected a date and time, such as 2030-03-01T09:00:00Z; for a duration, use --delay".to_string()),
+    }
+}
+
 /// Parses `in 5m`, or a time of day, which stands for its latest occurrence. The dashboard's charts show no date.
 fn by_clock(text: &str, now_ms: u64) -> Option<Moment> {
     let now = i64::try_from(now_ms).ok()?;

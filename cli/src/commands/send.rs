@@ -25,8 +25,9 @@ pub(crate) use self::tally::blocked;
 use crate::args::{LineArgs, SendArgs};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::Fleet;
-use crate::output::Progress;
+use crate::output::{Progress, wall_ms};
 use crate::signal::Signals;
+use crate::{timestamp, unknown};
 
 /// How long the sends in flight may take after a signal, or after a message has waited out `--wait`.
 const LAST_SENDS: Duration = Duration::from_secs(1);
@@ -37,6 +38,10 @@ pub(crate) async fn run(args: &SendArgs) -> Outcome {
     let signals = Signals::new()?;
     let mut sending = Sending::new(&args.topic, args.body.as_deref(), args.lines, Format::Bytes, args.json);
     sending.ids = args.print_ids.then(|| Ids::new(args.json));
+    sending.topic = Some(&args.topic);
+    if let Some(ms) = args.at.map(|time| time.0.try_into().unwrap_or(0)).filter(|ms| *ms < wall_ms()) {
+        tracing::warn!("--at {} is in the past, so there is no delay", timestamp::utc(ms));
+    }
     let mut options = args.fleet.options()?;
     if args.strict {
         options.config_mut().placement = Placement::Strict;
@@ -55,12 +60,14 @@ pub(crate) struct Sending<'a> {
     json: bool,
     bodies: Bodies,
     ids: Option<Ids>,
+    /// The topic that the first message creates if it does not exist.
+    topic: Option<&'a str>,
 }
 
 impl<'a> Sending<'a> {
     /// Starts reading the input.
     pub(crate) fn new(to: &'a str, body: Option<&OsStr>, lines: LineArgs, format: Format, json: bool) -> Self {
-        Self { to, many: body.is_none(), json, bodies: Bodies::read(body, lines, format), ids: None }
+        Self { to, many: body.is_none(), json, bodies: Bodies::read(body, lines, format), ids: None, topic: None }
     }
 
     /// Passes the stream of messages to `send`, counts the results, and prints the summary.
@@ -130,9 +137,14 @@ impl<'a> Sending<'a> {
         fleet.check_accepted().await?;
         if self.many {
             // Wait for discovery, or the first ready broker would get all messages.
-            return fleet.wait_for_discovery().await;
+            fleet.wait_for_discovery().await?;
+        } else {
+            fleet.wait_for_choice().await?;
         }
-        fleet.wait_for_choice().await
+        if let Some(topic) = self.topic {
+            unknown::warn_of_new_name(fleet, topic, None).await;
+        }
+        Ok(())
     }
 }
 
@@ -214,6 +226,9 @@ fn message(args: &SendArgs, body: Bytes) -> Message {
     }
     if let Some(delay) = args.delay {
         message = message.delay(delay);
+    }
+    if let Some(time) = args.at {
+        message = message.at(time);
     }
     if let Some(after) = args.expires {
         message = message.expires(after);

@@ -174,3 +174,39 @@ fn a_closed_output_does_not_stop_the_send() {
     assert!(child.wait().unwrap().success());
     assert_eq!(redis.text(&["XLEN", &stream_of("t")]), "5000");
 }
+
+#[test]
+fn a_message_is_due_at_the_given_time_and_at_once_if_that_has_passed() {
+    require_redis!();
+    let redis = Redis::start();
+    let broker = redis.address();
+    for time in ["2100-01-01T01:00:00+01:00", "2100-01-01 00:00"] {
+        schedule(&broker, b"later", &["--at", time]);
+    }
+    let listed = list(&broker, "10").json();
+    let due: Vec<_> = listed.iter().filter_map(|message| message["due_ms"].as_u64()).collect();
+    assert_eq!(due, [4_102_444_800_000; 2], "{listed:?}");
+
+    let said = on(&broker, &["send", "t", "now", "--at", "2020-01-01T00:00:00Z"], b"").succeeded();
+    assert!(said.err.contains("2020-01-01 00:00:00Z is in the past"), "{said:?}");
+    assert_eq!(on(&broker, &["consume", "t", "-g", "g", "--max", "1"], b"").succeeded().text(), "now\n");
+}
+
+#[test]
+fn a_retry_waits_for_the_delay_of_its_consumer() {
+    require_redis!();
+    let redis = Redis::start();
+    let broker = redis.address();
+    let fail = |topic, flags: &[&str]| {
+        on(&broker, &["send", topic, "x"], b"").succeeded();
+        on(&broker, &[&["consume", topic, "-g", "g", "--exec", "false"], flags].concat(), b"").succeeded();
+    };
+    // The default limit of 5 min gives way to a longer first delay.
+    fail("slow", &["--retry-delay", "10h", "--max", "1"]);
+    let table = on(&broker, &["jobs", "slow", "--state", "retrying"], b"").succeeded().text();
+    assert!(regex::Regex::new(r"in [4-9]h").unwrap().is_match(&table), "{table}");
+
+    // By default, these retries would take more than half an hour.
+    fail("fast", &["--retry-max-delay", "1ms", "--max-deliveries", "25", "--max", "25"]);
+    assert_eq!(on(&broker, &["dlq", "list", "fast", "--json"], b"").succeeded().json()[0]["attempts"], 25);
+}

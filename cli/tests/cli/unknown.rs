@@ -76,3 +76,24 @@ fn a_list_queue_is_suggested_and_told_from_a_topic() {
     assert!(at("dlq list mail").contains("a list queue has this name"));
     assert_eq!([at("topics mail"), at("clear mail --yes")], [""; 2]);
 }
+
+#[test]
+fn creating_a_name_that_resembles_another_is_reported_once() {
+    require_redis!();
+    let servers = Redis::several(2, &[]);
+    let (first, both) = (servers[0].address(), format!("{},{}", servers[0].address(), servers[1].address()));
+    on(&first, "send orders x").succeeded();
+    on(&first, "consume orders -g billing --max 1").succeeded();
+    for (command, warning) in [
+        ("send ordres x", "creating topic ordres; did you mean orders?"),
+        ("consume Orders -g billing --idle 100ms", "creating topic Orders; did you mean orders?"),
+        ("consume orders -g biling --idle 100ms", "creating group biling of topic orders; did you mean billing?"),
+    ] {
+        let said = on(&first, command).succeeded();
+        assert!(said.err.contains(warning), "{command}: {said:?}");
+        assert!(!on(&first, command).succeeded().err.contains("creating"), "{command}");
+    }
+    for command in ["send invoices x", "consume orders -g audit --idle 100ms", "consume mail -g billing --idle 100ms"] {
+        assert!(!on(&both, command).succeeded().err.contains("creating"), "{command}");
+    }
+}

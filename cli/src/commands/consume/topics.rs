@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use flota_core::driver::TaskOptions;
 use flota_core::key::adopted_stream;
 use flota_core::op::{Order, Retry, Start};
 use flota_tokio::{Group, InvalidSetting, Job, Pool, Subscription, Topic};
@@ -15,7 +16,7 @@ use crate::args::{ConsumeArgs, From, OrderBy, Per};
 use crate::error::Failure;
 use crate::fleet::Fleet;
 use crate::print_loop::{PREFETCH, max_within};
-use crate::unknown::warn_of_topic;
+use crate::unknown::{warn_of_new_name, warn_of_topic};
 
 const CLAIM_PERIOD: Duration = Duration::from_secs(5);
 
@@ -39,6 +40,8 @@ impl Topics {
             let group = args.limit.limits.iter().cloned().try_fold(group, Group::limit).map_err(invalid)?;
             groups.push((topic, if topics.len() > 1 { group.pool(&pool, *weight).map_err(invalid)? } else { group }));
         }
+        fleet.wait_for_first().await?;
+        join_all(topics.iter().map(|(topic, _)| warn_of_new_name(fleet, topic, Some(&args.group)))).await;
         let mut subscriptions = Vec::new();
         for (topic, group) in groups {
             subscriptions.push(group.subscribe().await.map_err(|why| {
@@ -98,7 +101,12 @@ fn group(group: Group, args: &ConsumeArgs) -> Result<Group, Failure> {
         From::Start => Start::Oldest,
         From::Now => Start::Now,
     };
+    let (retry_base, retry_cap) = (args.retry_delay, args.retry_max_delay);
+    if retry_base.zip(retry_cap).is_some_and(|(base, cap)| cap < base) {
+        return Err(Failure::usage("--retry-max-delay must not be shorter than --retry-delay"));
+    }
     let group = group
+        .task_defaults(TaskOptions { retry_base, retry_cap, ..TaskOptions::default() })
         .start(start)
         .concurrency(args.concurrency)
         .max_deliveries(args.max_deliveries)

@@ -43,13 +43,13 @@ export class Project {
 
   /**
    * @param {string} source a path, a git URL or a version
-   * @param {string[]} flags
+   * @param {string[]} more flags or other packages
    */
-  install(source, ...flags) {
+  install(source, ...more) {
     const program = this.#manager === 'npm' ? NPM : this.#manager === 'pnpm' ? PNPM : YARN;
     // An install from a git URL compiles the addon with the caller's tools.
     const options = source.startsWith('git+') ? {} : { env: this.#env, timeout: TIMEOUT_MS };
-    execFileSync(NODE, [program, 'add', `flota@${source}`, ...flags], { cwd: this.folder, stdio: 'inherit', ...options });
+    execFileSync(NODE, [program, 'add', `flota@${source}`, ...more], { cwd: this.folder, stdio: 'inherit', ...options });
   }
 
   /**

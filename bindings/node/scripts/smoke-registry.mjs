@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
@@ -15,6 +15,7 @@ const [folder, platform] = process.argv.slice(2);
 assert(folder && platform, 'usage: npm run smoke:registry -- RELEASE_FOLDER PLATFORM');
 const release = resolve(process.env.INIT_CWD ?? '', folder);
 const { version } = JSON.parse(readFileSync(join(import.meta.dirname, '../package.json'), 'utf8'));
+const requireTool = createRequire(join(import.meta.dirname, 'tools/package.json'));
 const scratch = mkdtempSync(join(tmpdir(), 'flota-registry-'));
 process.on('exit', () => rmSync(scratch, { recursive: true }));
 
@@ -32,11 +33,12 @@ for (const manager of MANAGERS) {
   assert.deepEqual(downloaded, new Set([`flota-${version}.tgz`, `flota-${platform}-${version}.tgz`]));
 }
 checkWithoutPlatformPackage();
+await checkTracing();
 console.log('the packages work from a registry');
 
 /** The registry has no uplink, so it knows only what is published here. */
 async function startRegistry() {
-  const { runServer } = createRequire(join(import.meta.dirname, 'tools/package.json'))('verdaccio');
+  const { runServer } = requireTool('verdaccio');
   const config = {
     storage: join(scratch, 'storage'),
     packages: { '**': { access: '$all', publish: '$all' } },
@@ -86,6 +88,16 @@ function checkWithoutPlatformPackage() {
   const command = project.run('flota', ['--version']);
   assert.equal(command.status, 127);
   assert.match(command.stderr, remedy);
+}
+
+/** Next.js's standalone output and Vercel deploy only the files that this tracer finds. */
+async function checkTracing() {
+  const project = new Project('npm');
+  project.install(join(release, `registry-flota-${version}.tgz`), join(release, `registry-flota-${platform}-${version}.tgz`));
+  const program = join(project.folder, 'main.cjs');
+  writeFileSync(program, 'require("flota")');
+  const { fileList } = await requireTool('@vercel/nft').nodeFileTrace([realpathSync(program)], { base: realpathSync(project.folder) });
+  assert(fileList.has(`node_modules/flota-${platform}/flota.node`), 'the tracer misses the addon');
 }
 
 /**

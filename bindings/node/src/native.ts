@@ -1,5 +1,6 @@
 // Loads the addon, and declares its types. The crate `flota-bridge` documents the methods.
 
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { type Failure, FlotaError, type Purpose, toError } from './errors';
@@ -89,6 +90,16 @@ interface Addon {
   uniqueId(name: string): string;
 }
 
+/** The names are literal, so that file tracers, such as that of Next.js, include the addon in a deployment. */
+const PACKAGED: Record<string, () => string> = {
+  'linux-x64': () => require.resolve('flota-linux-x64/flota.node'),
+  'linux-x64-musl': () => require.resolve('flota-linux-x64-musl/flota.node'),
+  'linux-arm64': () => require.resolve('flota-linux-arm64/flota.node'),
+  'linux-arm64-musl': () => require.resolve('flota-linux-arm64-musl/flota.node'),
+  'darwin-x64': () => require.resolve('flota-darwin-x64/flota.node'),
+  'darwin-arm64': () => require.resolve('flota-darwin-arm64/flota.node'),
+};
+
 export const addon = load();
 
 /** Calls the addon, and gives its exception a class. */
@@ -108,19 +119,19 @@ export function checked<T>(call: () => T, purpose: Purpose = 'other'): T {
  */
 function load(): Addon {
   const platform = `${process.platform}-${process.arch}`;
-  const names = process.platform === 'linux' ? [platform, `${platform}-musl`] : [platform];
-  const paths = names.flatMap((name) => [join(__dirname, '..', 'addons', `${name}.node`), `flota-${name}/flota.node`]);
+  const candidates = Object.entries(PACKAGED).filter(([name]) => name === platform || name === `${platform}-musl`);
   const causes: string[] = [];
-  for (const path of paths) {
+  for (const [name, packaged] of candidates) {
+    const own = join(__dirname, '..', 'addons', `${name}.node`);
     try {
       // eslint-disable-next-line @typescript-eslint/no-require-imports -- an addon cannot be imported
-      return require(path) as Addon;
+      return require(existsSync(own) ? own : packaged()) as Addon;
     } catch (error) {
       if ((Object(error) as { code?: unknown }).code !== 'MODULE_NOT_FOUND') causes.push(`\n  ${String(error)}`);
     }
   }
-  const remedy = /^(linux|darwin)-(x64|arm64)$/.test(platform)
-    ? `install flota on this system with its optional dependency ${names.map((name) => `flota-${name}`).join(' or ')}, `
+  const remedy = candidates.length > 0
+    ? `install flota on this system with its optional dependency ${candidates.map(([name]) => `flota-${name}`).join(' or ')}, `
       + 'or from a tarball for this system, and keep it out of your bundle'
     : 'use Linux or macOS, on x86-64 or Arm';
   throw new FlotaError('system', `flota has no usable native addon for ${platform}; ${remedy}${causes.join('')}`);

@@ -15,9 +15,9 @@ mod bootstrap;
 mod controls;
 #[cfg(test)]
 mod conversation;
-mod debounce;
 mod failover;
 mod identity;
+mod ignored;
 mod lend;
 mod monitor;
 #[cfg(feature = "std")]
@@ -383,6 +383,7 @@ impl Engine {
     /// Returns the reason and the subscription if the engine cannot accept it.
     pub fn subscribe(&mut self, now: Now, sub: Sub) -> Result<SubId, Rejected<Sub>> {
         self.with(now, |engine, _| {
+            engine.check_dedupe(&sub);
             let confirmed = (sub.start == Start::Now).then(|| engine.producer.confirmed(&sub.topic));
             let (consumers, mut cx) = engine.lend_consumers();
             consumers.subscribe(sub, confirmed.unwrap_or_default(), &mut cx)

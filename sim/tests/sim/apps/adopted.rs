@@ -12,6 +12,23 @@ use super::{Log, SECOND, seeds};
 /// The client's own commands get this namespace too.
 const KEY: &str = "shop:orders";
 
+#[test]
+fn a_consumer_reports_that_it_cannot_deduplicate_the_stream() {
+    flota_sim::apps::test(async |client, _| {
+        let mut diagnostics = client.diagnostics();
+        client.stream(KEY).group("plain").subscribe().await?;
+        client.topic("own").group("checked").dedupe(SECOND).subscribe().await?;
+        client.stream(KEY).group("unchecked").dedupe(SECOND).subscribe().await?;
+        client.close(SECOND).await?;
+        let mut warnings = Vec::new();
+        while let Some(diagnostic) = diagnostics.next().await {
+            warnings.extend((diagnostic.code() == "dedupe_ignored").then(|| diagnostic.message().to_string()));
+        }
+        assert!(matches!(&warnings[..], [only] if only.contains("group unchecked")), "{warnings:?}");
+        Ok(())
+    });
+}
+
 /// Six workers, of which one crashes. Every fifth entry fails once, and every tenth is rejected.
 fn adopting(seed: u64) -> Apps {
     let log = Log::default();

@@ -164,9 +164,10 @@ fn print_whole(letter: &DeadLetter) -> Result<(), Failure> {
     ];
     let names = std::iter::once("reason").chain(std::iter::repeat(""));
     facts.extend(names.zip(letter.reason.split('\n').map(String::from)));
+    facts.push(("attempts", letter.attempts.to_string()));
+    // The deliveries since the last retry. More than one mean that a consumer has not finished the message.
+    facts.extend((letter.deliveries > 1).then(|| ("deliveries", letter.deliveries.to_string())));
     facts.extend([
-        ("deliveries", letter.deliveries.to_string()),
-        ("attempts", letter.attempts.to_string()),
         ("sent", format!("{} ago", age(letter.first_ms))),
         ("failed", format!("{} ago", age(letter.dead_ms))),
     ]);

@@ -12,7 +12,7 @@
 //! | You have | Use |
 //! | --- | --- |
 //! | an application on tokio, async-std or smol | `flota-tokio` or `flota-async-std` instead of this crate |
-//! | another async runtime | `driver::connect` with your own `driver::net::Net`, and `driver::conformance` to test it |
+//! | another async runtime | `driver::connect_with` with your own `Net`, `Stream`, `Socket` and `Timer`, and `driver::conformance` to test them |
 //! | your own event loop, or blocking sockets | [`Engine`], and a `driver::Connection` for each socket |
 //! | no operating system | [`Engine`], and your own codec built on [`Command::args`](command::Command::args) and [`ReplyBuilder`](reply::ReplyBuilder) |
 //!

@@ -42,7 +42,7 @@ export type SendOptions = MessageOptions & Optional<{
   delay: Duration;
   /** Delivers the message at this time on the broker's clock. */
   at: Date;
-  /** Consumers skip the message this long after it was stored or, if it is delayed, was due. */
+  /** Consumers skip the message this long after it was stored or, if it is delayed, has entered the topic. */
   expires: Duration;
   expiresAt: Date;
   /** Derives the id from this name. A second message of the name is skipped if it is a task, or by a group with `dedupe`. */

@@ -135,7 +135,7 @@ class SendOptions(MessageOptions, total=False):
     at: datetime | None
     """Delivers the message at this time on the broker's clock. It needs a time zone."""
     expires: Duration | None
-    """Consumers skip the message this long after it was stored or, if it is delayed, was due."""
+    """Consumers skip the message this long after it was stored or, if it is delayed, has entered the topic."""
     expires_at: datetime | None
     unique: str | None
     """Derives the id from this name. Tasks, and groups with the option `dedupe`, skip a second message of the name."""

@@ -119,12 +119,14 @@ test('the examples of middleware.md handle a job', async (t) => {
   assert.deepEqual(outputs, ['none\norders done\n', 'undefined\n', 'undefined\n']);
 });
 
-test("the README's worker handles its task", async (t) => {
-  const child = node(t, ['--input-type=module', '-e', examplesOf('README.md')[0]], start(t));
-  await eventually(() => child.output === 'billing 7\n');
-  child.kill();
-  assert.equal(await child.ended(), 0);
-});
+for (const readme of ['README.md', '../../README.md']) {
+  test(`the worker of ${readme} handles its task`, async (t) => {
+    const child = node(t, ['--input-type=module', '-e', examplesOf(readme)[0]], start(t));
+    await eventually(() => child.output === 'billing 7\n');
+    child.kill();
+    assert.equal(await child.ended(), 0);
+  });
+}
 
 // The other pages have fragments, which use `fleet` and `handle`.
 for (const page of readdirSync(`${PACKAGE}/../../docs`).filter((name) => name.endsWith('.md') && !name.startsWith('node'))) {

@@ -46,6 +46,14 @@ def test_the_checkout_prints_what_it_says(start):
         worker.expect("Daily report, sales")
 
 
+def test_the_worker_of_the_readme_handles_its_task(flota_brokers):
+    (source,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+    with python("-c", source, brokers=flota_brokers.addresses[0]) as worker:
+        worker.expect("billing 7")
+        worker.signal(signal.SIGTERM)
+        worker.finish()
+
+
 def test_the_worker_bills_an_order_and_stops_on_sigterm(start):
     with redis_server() as redis, start("-m", "flota", "billing:worker", brokers=redis.address) as worker:
         with flota.connect(redis.address) as fleet:

@@ -16,9 +16,9 @@ const KEY: &str = "shop:orders";
 fn a_consumer_reports_that_it_cannot_deduplicate_the_stream() {
     flota_sim::apps::test(async |client, _| {
         let mut diagnostics = client.diagnostics();
-        client.stream(KEY).group("plain").subscribe().await?;
-        client.topic("own").group("checked").dedupe(SECOND).subscribe().await?;
-        client.stream(KEY).group("unchecked").dedupe(SECOND).subscribe().await?;
+        drop(client.stream(KEY).group("plain").subscribe().await?);
+        drop(client.topic("own").group("checked").dedupe(SECOND).subscribe().await?);
+        drop(client.stream(KEY).group("unchecked").dedupe(SECOND).subscribe().await?);
         client.close(SECOND).await?;
         let mut warnings = Vec::new();
         while let Some(diagnostic) = diagnostics.next().await {

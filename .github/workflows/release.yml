@@ -1,5 +1,4 @@
-# Builds a release for six platforms, and tests it on each. The result is the artifact `release`.
-# For a tag, it then publishes the npm packages. RELEASING.md describes how to publish the rest.
+# Builds a release for six platforms, and tests it on each. The result is the artifact `release`; nothing is published.
 name: Release
 
 on:
@@ -129,24 +128,3 @@ jobs:
           name: release
           pattern: untested
           delete-merged: true
-
-  npm:
-    if: github.event_name == 'push' && github.ref_type == 'tag'
-    needs: accept
-    runs-on: ubuntu-24.04
-    timeout-minutes: 20
-    # The environment's required reviewer approves the publication.
-    environment: npm
-    permissions:
-      contents: read
-      # npm's trusted publishing takes this token in place of a stored secret.
-      id-token: write
-    steps:
-      - *checkout
-      - *node
-      - uses: actions/download-artifact@v8
-        with:
-          name: release
-          path: target/dist
-      # Publishes the six platform packages, then the main one.
-      - run: release/publish-npm.sh target/dist

@@ -8,6 +8,8 @@ mod message_id;
 #[cfg(unix)]
 mod orders;
 mod public_paths;
+#[cfg(unix)]
+mod signals;
 mod summary;
 #[cfg(unix)]
 mod telemetry;

@@ -134,21 +134,3 @@ async fn sigterm_lets_the_order_in_progress_finish() {
     assert!(orders.wait_for_line("order completed").await.contains("id=1 attempt=1"));
     orders.assert_clean_exit().await;
 }
-
-#[tokio::test]
-async fn a_later_signal_ends_the_process_without_waiting_for_the_order() {
-    let mut orders = Orders::start().await;
-    orders.send(1, "apple", 1).await;
-    let _unanswered = orders.charges.recv().await.unwrap();
-
-    let first = std::time::Instant::now();
-    let status = loop {
-        orders.signal("TERM");
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-        if let Some(status) = orders.process.try_wait().unwrap() {
-            break status;
-        }
-    };
-    assert_eq!(status.code(), Some(143));
-    assert!(first.elapsed().as_secs() >= 1, "the signals of the first second are copies");
-}

@@ -31,19 +31,37 @@ fn meant(given: &[OsString]) -> Option<String> {
     // No flag before the command takes a value.
     let at = given.iter().skip(1).position(|word| !word.as_encoded_bytes().starts_with(b"-"))? + 1;
     let (command, rest) = (given[at].to_str()?, &given[at + 1..]);
-    let twin =
-        TWINS.iter().find(|twins| twins.contains(&command)).and_then(|twins| twins.iter().find(|it| **it != command));
-    // A word such as `list` is left out first, or it would be taken for the name of a topic.
-    let is_read = rest.first().is_some_and(|word| READS.iter().any(|read| word == read));
-    let rests = is_read.then(|| &rest[1..]).into_iter().chain([rest]);
-    let heads =
-        [twin.map(|twin| vec![*twin]), Some(vec![command]), Some(vec![command, "list"]), Some(vec![command, "show"])];
-    let mut variations = rests.flat_map(|rest| heads.iter().flatten().map(move |head| (head, rest)));
     let mut parser = Cli::command();
-    variations.find_map(|(head, rest)| {
-        let words = ["flota"].iter().chain(head).map(OsString::from).chain(rest.iter().cloned());
+    if parser.find_subcommand(command).is_none() {
+        let mut parents = parser.get_subcommands().filter(|parent| parent.find_subcommand(command).is_some());
+        let only = parents.next().filter(|_| parents.next().is_none())?;
+        return Some(format!("flota {} {command}", only.get_name()));
+    }
+    variations(command, rest).into_iter().find_map(|words| {
+        let words = std::iter::once("flota".into()).chain(words);
         parser.try_get_matches_from_mut(words).ok().map(|matches| names(&matches))
     })
+}
+
+/// The command lines that a user may have meant, the most likely first.
+fn variations(command: &str, rest: &[OsString]) -> Vec<Vec<OsString>> {
+    let twin =
+        TWINS.iter().find(|twins| twins.contains(&command)).and_then(|twins| twins.iter().find(|it| **it != command));
+    let mut rests = Vec::new();
+    // A word such as `list` is left out first, or it would be taken for the name of a topic.
+    if rest.first().is_some_and(|word| READS.iter().any(|read| word == read)) {
+        rests.push(rest[1..].to_vec());
+    }
+    if let [name, subcommand, more @ ..] = rest
+        && Cli::command().find_subcommand(command).is_some_and(|it| it.find_subcommand(subcommand).is_some())
+    {
+        rests.push([subcommand, name].into_iter().chain(more).cloned().collect());
+    }
+    rests.push(rest.to_vec());
+    let own = [vec![command], vec![command, "list"], vec![command, "show"]];
+    let heads: Vec<_> = twin.map(|twin| vec![*twin]).into_iter().chain(own).collect();
+    let join = |head: &[&str], rest: &[OsString]| head.iter().map(OsString::from).chain(rest.iter().cloned()).collect();
+    rests.iter().flat_map(|rest| heads.iter().map(move |head| join(head, rest))).collect()
 }
 
 fn names(matches: &ArgMatches) -> String {

@@ -50,6 +50,10 @@ fn the_error_for_a_misplaced_subcommand_names_the_command_that_was_meant() {
         ("groups show orders", "groups"),
         ("dlq orders --broker redis://:secret@localhost", "dlq list"),
         ("dlq ls orders", "dlq list"),
+        ("dlq orders list", "dlq list"),
+        ("dlq orders replay --all", "dlq replay"),
+        ("groups orders pause billing", "groups pause"),
+        ("pause orders", "groups pause"),
         ("scheduled orders", "scheduled list"),
     ] {
         let words = words.replace("ID", "01a2c050-f300-76f5-89fa-b92776d4fe15");

@@ -155,7 +155,7 @@ fn a_failing_message_is_retried_then_dead_lettered_with_its_last_stderr_line() {
     let said = consumer.ended().succeeded();
     assert_eq!(said.text(), "hm\nhm\n");
     assert_eq!(said.err.matches("\nno such order\n").count(), 2, "{said:?}");
-    assert_eq!(said.err.matches("will be retried: exit status 7").count(), 1, "{said:?}");
+    assert_eq!(said.err.matches("has failed attempt 1 and will be retried: exit status 7").count(), 1, "{said:?}");
     assert_eq!(said.err.matches("is a dead letter after 2 attempts").count(), 1, "{said:?}");
     let dead = redis.text(&["XRANGE", "stream:topic:t:dlq", "-", "+"]);
     assert!(dead.contains("exit status 7: no such order"), "{dead}");

@@ -24,24 +24,20 @@ const CLAIM_PERIOD: Duration = Duration::from_secs(5);
 pub(super) struct Topics(Vec<Subscription>);
 
 impl Topics {
+    /// Joins the group, and warns if that creates a topic or a group whose name looks misspelt.
     pub(super) async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Self, Failure> {
-        let priorities = &args.priorities;
-        let pool =
-            if priorities.strict_priority { Pool::strict(args.concurrency) } else { Pool::weighted(args.concurrency) };
-        let invalid = |why: InvalidSetting| Failure::usage(why.to_string());
-        let also = priorities.also.iter().map(|(topic, weight)| (topic.as_str(), *weight));
-        let topics: Vec<_> = [(args.source.topic(), priorities.weight)].into_iter().chain(also).collect();
-        let mut groups = Vec::new();
-        for (at, (topic, weight)) in topics.iter().enumerate() {
-            if topics[..at].iter().any(|(earlier, _)| earlier == topic) {
-                return Err(Failure::usage(format!("topic {topic} is named twice; give each topic one weight")));
-            }
-            let group = group(open(fleet, topic, args).await?.group(&args.group), args)?;
-            let group = args.limit.limits.iter().cloned().try_fold(group, Group::limit).map_err(invalid)?;
-            groups.push((topic, if topics.len() > 1 { group.pool(&pool, *weight).map_err(invalid)? } else { group }));
-        }
+        let groups = groups(fleet, args).await?;
         fleet.wait_for_first().await?;
-        join_all(topics.iter().map(|(topic, _)| warn_of_new_name(fleet, topic, Some(&args.group)))).await;
+        join_all(groups.iter().map(|(topic, _)| warn_of_new_name(fleet, topic, Some(&args.group)))).await;
+        Self::join(groups, args).await
+    }
+
+    /// Joins the group again after [`close`](Self::close).
+    pub(super) async fn resubscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Self, Failure> {
+        Self::join(groups(fleet, args).await?, args).await
+    }
+
+    async fn join(groups: Vec<(&str, Group)>, args: &ConsumeArgs) -> Result<Self, Failure> {
         let mut subscriptions = Vec::new();
         for (topic, group) in groups {
             subscriptions.push(group.subscribe().await.map_err(|why| {
@@ -75,6 +71,26 @@ impl Topics {
         // An error means that the client has stopped, which releases all messages.
         join_all(self.0.into_iter().map(|jobs| jobs.close(grace))).await;
     }
+}
+
+/// Each topic with its group.
+async fn groups<'a>(fleet: &Fleet, args: &'a ConsumeArgs) -> Result<Vec<(&'a str, Group)>, Failure> {
+    let priorities = &args.priorities;
+    let pool =
+        if priorities.strict_priority { Pool::strict(args.concurrency) } else { Pool::weighted(args.concurrency) };
+    let invalid = |why: InvalidSetting| Failure::usage(why.to_string());
+    let also = priorities.also.iter().map(|(topic, weight)| (topic.as_str(), *weight));
+    let topics: Vec<_> = [(args.source.topic(), priorities.weight)].into_iter().chain(also).collect();
+    let mut groups = Vec::new();
+    for (at, (topic, weight)) in topics.iter().enumerate() {
+        if topics[..at].iter().any(|(earlier, _)| earlier == topic) {
+            return Err(Failure::usage(format!("topic {topic} is named twice; give each topic one weight")));
+        }
+        let group = group(open(fleet, topic, args).await?.group(&args.group), args)?;
+        let group = args.limit.limits.iter().cloned().try_fold(group, Group::limit).map_err(invalid)?;
+        groups.push((*topic, if topics.len() > 1 { group.pool(&pool, *weight).map_err(invalid)? } else { group }));
+    }
+    Ok(groups)
 }
 
 async fn open(fleet: &Fleet, topic: &str, args: &ConsumeArgs) -> Result<Topic, Failure> {

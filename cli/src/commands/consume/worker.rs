@@ -90,7 +90,7 @@ impl<'a> Worker<'a> {
                     up?;
                     tokio::select! {
                         end = signals.next() => return Ok(end),
-                        jobs = Topics::subscribe(fleet, self.args) => consumer.jobs = Some(jobs?),
+                        jobs = Topics::resubscribe(fleet, self.args) => consumer.jobs = Some(jobs?),
                     }
                 }
                 job = next_unless_idle(consumer, fleet, idle), if room => {
@@ -251,11 +251,11 @@ impl Shared {
             // The client reports why. It acknowledges a cancelled job, and counts the attempt after a lost permit.
             Verdict::Retry(reason) if job.is_cancelled() => job.retry(reason),
             Verdict::Retry(reason) => {
-                tracing::warn!(code = "handler_failed", "{id} will be retried: {reason}");
+                warn_of_retry(&job, id, &reason);
                 job.retry(reason)
             }
             Verdict::RetryAfter(reason, delay) => {
-                tracing::warn!(code = "handler_failed", "{id} will be retried: {reason}");
+                warn_of_retry(&job, id, &reason);
                 job.retry_after(reason, delay)
             }
             Verdict::Pause(reason) => job.release_and_pause(reason),
@@ -271,4 +271,12 @@ impl Shared {
         };
         State::Settled(receipt)
     }
+}
+
+fn warn_of_retry(job: &Job, id: &str, reason: &str) {
+    let (topic, attempt) = (output::one_line(job.topic()), job.attempt());
+    tracing::warn!(
+        code = "handler_failed",
+        "{id} of {topic} has failed attempt {attempt} and will be retried: {reason}"
+    );
 }

@@ -202,6 +202,8 @@ pub(crate) struct DecodeArgs {
 /// when the broker is empty and no more messages can arrive; you can then stop its announcer and the server. It exits
 /// 1, and lists the remaining messages, if no consumer is taking them.
 ///
+/// A drain covers one namespace. If the broker has several, drain each before you stop the server.
+///
 /// It is safe to interrupt the command and run it again. The broker receives no new messages until you run it with
 /// --cancel.
 #[derive(Debug, Args)]

@@ -195,7 +195,8 @@ fn draining(broker: &BrokerSnapshot, commands: &Commands) -> Finding {
     };
     let (finish, cancel) =
         (commands.flota("drain", &[&address], &[]), commands.flota("drain", &[&address], &["--cancel"]));
-    let hint = format!("stop it once {finish} has finished, or return it to service with {cancel}");
+    let hint =
+        format!("stop it once {finish} has finished in each of its namespaces, or return it to service with {cancel}");
     Finding::new(Level::Info, "broker_draining", message, hint)
 }
 

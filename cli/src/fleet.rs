@@ -124,8 +124,10 @@ impl Fleet {
     /// Waits briefly until a broker is ready, or every broker of a fixed fleet has failed to connect.
     pub(crate) async fn wait_for_first(&self) -> Result<(), Failure> {
         let is_fixed = !self.discovers() && !self.bootstraps;
-        let all_failed = |fleet: &[BrokerInfo]| is_fixed && fleet.iter().all(|broker| broker.unready.is_some());
-        let deadline = Instant::now() + DISCOVERY_QUIET.min(self.wait() / 2);
+        // The list is empty until the client's task has started.
+        let all_failed = |fleet: &[BrokerInfo]| is_fixed && !fleet.is_empty() && all_judged(fleet);
+        let limit = if is_fixed { self.config.timing.connect } else { DISCOVERY_QUIET };
+        let deadline = Instant::now() + limit.min(self.wait() / 2);
         self.until(deadline, |fleet| any_ready(fleet) || all_failed(fleet)).await.map(drop)
     }
 

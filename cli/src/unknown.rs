@@ -2,12 +2,19 @@
 //!
 //! A command's result stands without these checks, so their errors are ignored and the exit status does not change.
 
+use std::collections::BTreeSet;
+use std::future::ready;
 use std::time::Duration;
 
+use flota_core::command::Command;
 use flota_core::driver::{Admin, Error, Letters, TopicKind, TopicSnapshot};
+use flota_tokio::BrokerInfo;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use tokio::time::timeout;
 
-use crate::fleet::Fleet;
+use crate::fleet::{Fleet, any_ready};
 use crate::output::one_line;
 use crate::suggest;
 
@@ -40,6 +47,10 @@ pub(crate) async fn warn_of_topic(fleet: &Fleet, topic: &str) {
 /// Warns if the command is about to create a topic or a group whose name resembles an existing one. Other new names are
 /// normal. The check takes at most twice [`SEARCH`].
 pub(crate) async fn warn_of_new_name(fleet: &Fleet, topic: &str, group: Option<&str>) {
+    // The check would wait for a broker, and so extend `--wait`.
+    if !any_ready(&fleet.client.fleet()) {
+        return;
+    }
     let check = async {
         // Only a send or a consumer with a suspicious name waits for the other brokers.
         similar_name(fleet, topic, group).await?;
@@ -54,7 +65,8 @@ pub(crate) async fn warn_of_new_name(fleet: &Fleet, topic: &str, group: Option<&
 /// The code and the text of the warning of [`warn_of_new_name`].
 async fn similar_name(fleet: &Fleet, topic: &str, group: Option<&str>) -> Option<(&'static str, String)> {
     let admin = admin(fleet);
-    if group.is_none() && admin.has_settings(topic).await.ok()? {
+    // Scripts run `flota send` in loops, so the usual case must not read the whole topic.
+    if group.is_none() && (has_first_partition(fleet, topic).await || admin.has_settings(topic).await.ok()?) {
         return None;
     }
     let Some(groups) = groups_of(&admin, topic).await.ok()? else {
@@ -88,6 +100,19 @@ pub(crate) async fn warn_of_any_kind(fleet: &Fleet, prefix: &str, name: &str) {
         let advice = advice(name, &all(&admin, prefix).await, None);
         let subject = format!("no topic, channel or list queue is named {name}");
         Unknown { code: "unknown_topic", subject, advice }.warn();
+    }
+}
+
+/// Names the other namespaces of the brokers. Call it if the client's own namespace has nothing to show.
+pub(crate) async fn warn_of_other_namespaces(fleet: &Fleet) {
+    let (admin, brokers) = (admin(fleet), fleet.client.fleet());
+    let searches = brokers.iter().filter(|broker| broker.ready).map(|broker| admin.key_spaces(&broker.address));
+    let spaces = timeout(SEARCH, join_all(searches)).await.into_iter().flatten().flatten().flatten();
+    let mut names: BTreeSet<String> = spaces.filter_map(|space| space.namespace).collect();
+    names.retain(|name| Some(name.as_str()) != fleet.client.namespace());
+    if !names.is_empty() {
+        let names = Vec::from_iter(names).join(", ");
+        tracing::warn!("the brokers also have the namespaces {names}; choose one with --namespace");
     }
 }
 
@@ -129,6 +154,15 @@ pub(crate) async fn groups_of(admin: &Admin, topic: &str) -> Result<Option<Vec<S
         return Ok(Some(found.groups.into_iter().map(|group| group.name).collect()));
     }
     Ok(admin.has_settings(topic).await?.then(Vec::new))
+}
+
+async fn has_first_partition(fleet: &Fleet, topic: &str) -> bool {
+    let key = flota_core::key::partition(topic, 0);
+    let exists = Command::Raw(["EXISTS".into(), key.as_str().to_string().into()].into());
+    let brokers = fleet.client.fleet();
+    let ask = |broker: &BrokerInfo| fleet.client.command(broker.id, exists.clone());
+    let replies: FuturesUnordered<_> = brokers.iter().filter(|broker| broker.ready).map(ask).collect();
+    replies.any(|reply| ready(reply.is_ok_and(|reply| reply.view().as_int() == Some(1)))).await
 }
 
 async fn has_dead_letters(admin: &Admin, topic: &str, group: &str) -> Result<bool, Error> {

@@ -28,6 +28,9 @@ pub(crate) async fn run(args: &TopicsArgs) -> Outcome {
         if let Some(name) = args.topic.as_deref().filter(|_| found.is_empty()) {
             unknown::warn_of_any_kind(&fleet, &args.prefix, name).await;
         }
+        if found.is_empty() && args.topic.is_none() {
+            unknown::warn_of_other_namespaces(&fleet).await;
+        }
         fleet.client.close(CLOSE).await?;
         if found.iter().any(|topic| pending_is_estimate(topic, &coverage)) && !args.json {
             tracing::warn!(

@@ -1,6 +1,6 @@
 //! Mistyped names of topics, groups and list queues.
 
-use crate::support::{Redis, Said, require_redis, run};
+use crate::support::{Redis, Said, assert_timing, free_tcp_port, require_redis, run};
 
 /// Commands on the topic `NAME`, with their exit status if it does not exist. The last ones create or delete it.
 const COMMANDS: [(&str, i32); 15] = [
@@ -96,4 +96,37 @@ fn creating_a_name_that_resembles_another_is_reported_once() {
     for command in ["send invoices x", "consume orders -g audit --idle 100ms", "consume mail -g billing --idle 100ms"] {
         assert!(!on(&both, command).succeeded().err.contains("creating"), "{command}");
     }
+}
+
+#[test]
+fn a_send_to_an_existing_topic_does_not_search_for_similar_names() {
+    require_redis!();
+    let redis = Redis::start();
+    on(&redis.address(), "send orders x").succeeded();
+    redis.text(&["CONFIG", "RESETSTAT"]);
+    on(&redis.address(), "send orders x").succeeded();
+    let commands = redis.text(&["INFO", "commandstats"]);
+    assert!(commands.contains("cmdstat_xadd:"), "{commands}");
+    assert!(!commands.contains("cmdstat_scan:") && !commands.contains("cmdstat_type:"), "{commands}");
+}
+
+#[test]
+fn the_search_for_similar_names_does_not_extend_the_wait_for_a_broker() {
+    let said = on(&format!("127.0.0.1:{}", free_tcp_port()), "send orders x --wait 2s");
+    assert_eq!(said.code(), 1, "{said:?}");
+    assert_timing!(said.err.contains("after 2"), "{said:?}");
+}
+
+#[test]
+fn an_empty_list_of_topics_names_the_other_namespaces() {
+    require_redis!();
+    let redis = Redis::start();
+    let at = |command: &str| on(&redis.address(), command).succeeded().log();
+    assert_eq!(at("topics"), "");
+    at("send orders x --namespace prod");
+    at("send orders x --namespace staging");
+    for command in ["topics", "topics --namespace prdo"] {
+        assert!(at(command).contains("the namespaces prod, staging;"), "{command}");
+    }
+    assert_eq!(at("topics --namespace prod"), "");
 }

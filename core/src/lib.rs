@@ -16,7 +16,7 @@
 //! | your own event loop, or blocking sockets | [`Engine`], and a `driver::Connection` for each socket |
 //! | no operating system | [`Engine`], and your own codec built on [`Command::args`](command::Command::args) and [`ReplyBuilder`](reply::ReplyBuilder) |
 //!
-//! `docs/embedding.md` in the repository covers the last three cases with complete programs.
+//! `docs/embedding.md` in the repository covers the last three cases.
 //!
 //! # Features
 //!

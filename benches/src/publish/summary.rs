@@ -88,8 +88,11 @@ const FLEETS: &[Pick] = &[
     ("Client CPU per message, 64 brokers, 256 in flight / raw", "fleet", Row("cpu-64", 0)),
 ];
 
-const JOINS: &[Pick] =
-    &[("Time until clients use a new broker with [`--bootstrap`](discovery.md#bootstrap-addresses), p99", "bootstrap", Row("join-64", 0))];
+const JOINS: &[Pick] = &[(
+    "Time until clients use a new broker with [`--bootstrap`](discovery.md#bootstrap-addresses), p99",
+    "bootstrap",
+    Row("join-64", 0),
+)];
 
 const WORKERS: &[Pick] = &[
     ("Redis commands per message, 500 workers", "crowd", Row("topic-500", 0)),

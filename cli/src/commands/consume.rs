@@ -32,10 +32,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
     let options = args.fleet.options()?.max_poll_interval(args.handler_timeout.saturating_add(SETTLE));
     let fleet = Fleet::connect_as(options).await?;
     let handler = Handler::of(args, fleet.client.namespace())?;
-    let jobs = tokio::select! {
-        end = signals.next() => return Ok(end),
-        jobs = Topics::subscribe(&fleet, args) => Some(jobs?),
-    };
+    let jobs = Some(Topics::subscribe(&fleet, args).await?);
     let mut consumer =
         Consumer { jobs, addresses: Addresses::of(&fleet.client), receipts: Receipts::new(), json: args.json };
     if let Some(handler) = handler {

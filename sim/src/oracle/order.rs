@@ -10,15 +10,14 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use flota_core::config::Endpoint;
 use flota_core::key::STORE;
 
 use super::address::Address;
+use super::routing::broker_of;
 use super::track::{Members, News, TURN_US, mono_us, seconds};
 use super::{Oracle, Scene, Verdict};
 use crate::plan::{Fault, Plan, Trouble};
 use crate::seen::{Host, Item, Seen, What, Word};
-use crate::world::broker_at;
 
 pub(super) struct Ordering {
     services: Vec<Sender>,
@@ -32,6 +31,9 @@ pub(super) struct Ordering {
     /// The broker on which each pinned key was first stored.
     homes: BTreeMap<u8, u32>,
     stores: BTreeMap<u32, Store>,
+    /// The true time by which each broker's last named store has its keys. A producer that has not yet noticed the loss of
+    /// that store still moves keys to it.
+    switches: BTreeMap<u32, u64>,
 }
 
 /// The identity that decides which keys a broker has: its store id or, while it has none, its run id.
@@ -40,13 +42,6 @@ struct Store {
     named: bool,
     /// The true time of the last change of identity.
     changed_at: u64,
-}
-
-impl Store {
-    /// The true time by which a new store has its keys. The delay is at most the age of the fleet.
-    fn latest_switch(&self) -> u64 {
-        self.changed_at + self.changed_at.min(SWITCH_US)
-    }
 }
 
 /// One ordered sequence: service, process, topic, key and broker.
@@ -95,6 +90,7 @@ impl Ordering {
             refused: BTreeSet::new(),
             homes: BTreeMap::new(),
             stores: BTreeMap::new(),
+            switches: BTreeMap::new(),
         }
     }
 }
@@ -113,6 +109,8 @@ impl Oracle for Ordering {
             },
             (Host::Broker(broker), What::Keeps(key)) if key == STORE.as_bytes() => {
                 self.stores.insert(broker, Store { named: true, changed_at: seen.at });
+                // The delay is at most the age of the fleet.
+                self.switches.insert(broker, seen.at + seen.at.min(SWITCH_US));
             }
             (Host::Broker(broker), What::Forgot(commands)) => {
                 let is_lost = |store: &Store| *commands == u64::MAX || seen.at <= store.changed_at + UNSYNCED_US;
@@ -131,7 +129,7 @@ impl Oracle for Ordering {
         if let Host::Service(service) = seen.host
             && let Some(sender) = self.services.get_mut(service as usize)
         {
-            sender.see(service, seen, &self.stores, scene, verdict);
+            sender.see(service, seen, &self.stores, &self.switches, scene, verdict);
         }
     }
 }
@@ -173,6 +171,7 @@ impl Sender {
         service: u32,
         seen: &Seen,
         stores: &BTreeMap<u32, Store>,
+        switches: &BTreeMap<u32, u64>,
         scene: &Scene<'_>,
         verdict: &mut Verdict,
     ) {
@@ -204,15 +203,11 @@ impl Sender {
             && before.to != wire.to
         {
             verdict.mark("a key moved to another broker");
-            let store_at = |address: Address| {
-                stores.get(&broker_at(&Endpoint::Ip(address.v4()?.into()), scene.plan.brokers.len())?)
-            };
-            let was_joining = |store: &Store| {
-                store.named && before.placed <= mono_us(scene.plan, service, store.latest_switch()) + TURN_US
-            };
-            if store_at(before.to).is_none_or(|store| mono_us(scene.plan, service, store.changed_at) < before.written)
-                && !verdict
-                    .exempts(store_at(wire.to).is_some_and(was_joining), "exempt from 55: a new store got the key")
+            let store = broker_of(before.to, scene.plan).and_then(|broker| stores.get(&broker));
+            let switch = broker_of(wire.to, scene.plan).and_then(|broker| switches.get(&broker));
+            let was_joining = switch.is_some_and(|at| before.placed <= mono_us(scene.plan, service, *at) + TURN_US);
+            if store.is_none_or(|store| mono_us(scene.plan, service, store.changed_at) < before.written)
+                && !verdict.exempts(was_joining, "exempt from 55: a new store got the key")
             {
                 self.moved(*item, before, wire.to, now, seen, verdict);
             }

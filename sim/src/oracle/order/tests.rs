@@ -130,9 +130,17 @@ fn a_key_may_move_to_a_broker_that_joined_while_its_last_send_was_queued() {
 
 #[test]
 fn a_key_may_move_to_a_store_that_had_no_keys_at_its_last_send() {
-    for (after_us, violated) in [(9_000_000, vec![]), (11_000_000, vec![55])] {
+    for (after_us, is_lost, violated) in [
+        (9_000_000, false, vec![]),
+        (9_000_000, true, vec![]),
+        (11_000_000, false, vec![55]),
+        (11_000_000, true, vec![55]),
+    ] {
         let mut bench = bench(false);
         bench.see(Host::Broker(1), What::Keeps(STORE.into()));
+        if is_lost {
+            bench.see(Host::Broker(1), What::Forgot(u64::MAX));
+        }
         bench.at += after_us;
         tell(&mut bench, 0, unready());
         tell(&mut bench, 0, BrokerChange::Ready);

@@ -65,8 +65,13 @@ impl Owners {
     /// owns none.
     #[must_use]
     pub fn since(&self, broker: u32, topic: u8, group: u8, who: Who) -> Option<u64> {
-        let owned = self.of(broker, topic, group)?;
-        owned.values().filter(|owner| owner.who == who).map(|owner| owner.since).min()
+        self.owned_by(broker, topic, group, who).map(|(_, owner)| owner.since).min()
+    }
+
+    /// Returns the partitions that a consumer owns on a broker.
+    pub(super) fn owned_by(&self, broker: u32, topic: u8, group: u8, who: Who) -> impl Iterator<Item = (u32, &Owner)> {
+        let owned = self.of(broker, topic, group).into_iter().flatten();
+        owned.filter(move |(_, owner)| owner.who == who).map(|(partition, owner)| (*partition, owner))
     }
 
     /// Returns the highest token of any current owner on a broker, or 0 if there is none.

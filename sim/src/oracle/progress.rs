@@ -1,13 +1,17 @@
 //! Time limits: a live consumer recovers entries that are pending but not in flight (45), consumes from a broker with
 //! full memory (48), and reads while it has credit (29).
 
+mod suspects;
 #[cfg(test)]
 mod tests;
+mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use self::suspects::Suspects;
+use self::waits::Waits;
 use super::hands::{ConsumerState, HandState, Spot, Who, group_number};
 use super::ledger::PendingState;
 use super::quiet::Quiet;
@@ -20,6 +24,8 @@ pub(crate) struct Progress {
     quiet: Quiet,
     next_look: u64,
     busy: BTreeMap<Who, Busy>,
+    suspects: Suspects,
+    waits: Waits,
     /// Whether each broker has lost data. An engine finds entries that reappeared only after two claim scans.
     forgetful: Vec<bool>,
     /// The time at which each broker's memory became full, while it is full.
@@ -36,8 +42,6 @@ struct Busy {
     held: u64,
     /// It had no free credit.
     full: u64,
-    /// Its service had a suspected poison message in flight, and those run one at a time.
-    suspect: u64,
 }
 
 /// The interval between checks, in microseconds.
@@ -58,6 +62,8 @@ impl Progress {
             quiet: Quiet::new(plan),
             next_look: 0,
             busy: BTreeMap::new(),
+            suspects: Suspects::default(),
+            waits: Waits::default(),
             forgetful: vec![false; plan.brokers.len()],
             full: vec![None; plan.brokers.len()],
             read_at: BTreeMap::new(),
@@ -72,6 +78,8 @@ impl Oracle for Progress {
 
     fn see(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         self.quiet.see(seen, scene.plan);
+        self.suspects.see(seen, scene, verdict);
+        self.waits.see(seen);
         match (seen.host, &seen.what) {
             (Host::Broker(broker), What::Forgot(_)) => {
                 if let Some(forgetful) = self.forgetful.get_mut(broker as usize) {
@@ -115,6 +123,8 @@ impl Progress {
         let stalled = if self.full.iter().any(Option::is_some) { stalled(scene) } else { BTreeMap::new() };
         let hands = scene.ledger.hands.open().flat_map(|(who, _)| scene.ledger.hands.left(who));
         let suspects: Vec<&HandState> = hands.filter(|hand| hand.is_held() && hand.deliveries > 1).collect();
+        self.suspects.look(&suspects, &self.quiet, scene);
+        self.waits.look(&self.suspects, &self.quiet, scene, verdict);
         let isolating = isolating_services(scene);
         for (who, consumer) in scene.ledger.hands.open() {
             let busy = self.busy.entry(who).or_default();
@@ -132,7 +142,6 @@ impl Progress {
                 (busy.held, busy.full) = (scene.at, scene.at);
             }
             for suspect in suspects.iter().filter(|hand| hand.who.service == who.service) {
-                busy.suspect = scene.at;
                 if verdict.exempts(runs_alone(suspect, scene), "exempt from 29, 45 and 48: a last attempt runs alone") {
                     (busy.held, busy.full) = (scene.at, scene.at);
                 }
@@ -170,7 +179,7 @@ impl Progress {
                 continue;
             }
             // A consumer that owns no partition on this broker has nothing to read.
-            let Some(owning) = owning_since(service, broker, scene) else { continue };
+            let Some(owning) = self.readable_since(service, broker, scene) else { continue };
             let busy = self.busy.iter().filter(|(who, _)| ours(who)).map(|(_, busy)| busy.held).max();
             let quiet = self.quiet.since(service, broker, scene.at, scene.plan, |_| false);
             let since = idle_since.max(busy.unwrap_or(0)).max(quiet).max(owning);
@@ -186,6 +195,18 @@ impl Progress {
                 });
             }
         }
+    }
+
+    /// Returns the time since which all of a service's consumers have been entitled to read a broker, or `None` if one
+    /// owns no partition there.
+    fn readable_since(&self, service: u32, broker: u32, scene: &Scene<'_>) -> Option<u64> {
+        let mut since = 0;
+        for (who, consumer) in scene.ledger.hands.open().filter(|(who, _)| who.service == service) {
+            if scene.ledger.owners.mode(consumer.topic, consumer.group).is_some() {
+                since = since.max(self.waits.readable_since(broker, consumer.topic, consumer.group, who, scene)?);
+            }
+        }
+        Some(since)
     }
 
     /// Checks that an entry pending under a live consumer is in flight there, or is recovered in time.
@@ -210,7 +231,7 @@ impl Progress {
             self.look_at_unacknowledged(spot, who, said_at, scene, verdict);
         }
         let busy = self.busy.get(&who).copied().unwrap_or_default();
-        let suspect = if pending.deliveries > 1 { busy.suspect } else { 0 };
+        let suspect = if pending.deliveries > 1 { self.suspects.last_at(who.service, scene.at) } else { 0 };
         let quiet = self.quiet.since(who.service, spot.broker, scene.at, scene.plan, |_| false);
         let since = pending.since.max(said_at).max(busy.full).max(suspect).max(quiet);
         let most = self.limit_us(spot.broker, scene.plan);
@@ -249,8 +270,9 @@ impl Progress {
         let busy = self.busy.get(&who).copied().unwrap_or_default();
         let rests = if mode.block { scene.plan.knobs.retry_cap_ms * 1000 } else { 0 };
         let quiet = self.quiet.since(who.service, spot.broker, scene.at, scene.plan, |_| false);
-        let suspect = if pending.deliveries > 1 { busy.suspect } else { 0 };
+        let suspect = if pending.deliveries > 1 { self.suspects.last_at(who.service, scene.at) } else { 0 };
         let since = pending.since.max(said_at).max(busy.held).max(busy.full).max(suspect).max(owner.since).max(quiet);
+        let since = since.max(self.waits.last_at(spot, group));
         // An entry that a former owner's late read fetched is found only by a claim scan.
         let found = if from == who { 0 } else { 3 * scene.plan.knobs.claim_period_ms * 1000 * 6 / 5 };
         let most = self.limit_us(spot.broker, scene.plan) + rests + found;
@@ -311,7 +333,7 @@ impl Progress {
                 let Some(owner) = scene.ledger.owners.at(spot, group).filter(|owner| owner.who == who) else {
                     continue;
                 };
-                since = since.max(owner.since).max(busy.held);
+                since = since.max(owner.since).max(busy.held).max(self.waits.last_at(spot, group));
             }
             if scene.at.saturating_sub(since) > most {
                 verdict.fail(48, scene.at, Host::Broker(spot.broker), || {
@@ -345,18 +367,6 @@ fn rests_us(service: u32, scene: &Scene<'_>) -> u64 {
     let mut open = scene.ledger.hands.open().filter(|(who, _)| who.service == service);
     let blocks = open.any(|(_, of)| scene.ledger.owners.mode(of.topic, of.group).is_some_and(|mode| mode.block));
     if blocks { scene.plan.knobs.retry_cap_ms * 1000 } else { 0 }
-}
-
-/// Returns the time since which all of a service's consumers have been entitled to read a broker, or `None` if one owns
-/// no partition there.
-fn owning_since(service: u32, broker: u32, scene: &Scene<'_>) -> Option<u64> {
-    let mut since = 0;
-    for (who, consumer) in scene.ledger.hands.open().filter(|(who, _)| who.service == service) {
-        if scene.ledger.owners.mode(consumer.topic, consumer.group).is_some() {
-            since = since.max(scene.ledger.owners.since(broker, consumer.topic, consumer.group, who)?);
-        }
-    }
-    Some(since)
 }
 
 /// Returns the consumer if it is running, and neither paused nor stopping.

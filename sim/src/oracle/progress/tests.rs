@@ -1,11 +1,13 @@
 use flota_core::config::Endpoint;
 use flota_core::id::{ConnId, Id};
+use flota_core::key::STORE;
+use flota_core::script::Script;
 
 use super::super::consumer::tests::{ONE, OTHER, consuming};
 use super::super::testing::Bench;
 use super::*;
 use crate::oracle::testing::NOTHING;
-use crate::plan::Fault;
+use crate::plan::{Fault, Order};
 use crate::seen::{Line, Phase, Word};
 use crate::world::broker_address;
 
@@ -111,6 +113,76 @@ fn only_a_last_attempt_may_wait_for_running_jobs_and_only_for_ten_seconds() {
     assert_eq!(violated(Fidelity::Full, 1, false, 9), [45]);
     assert_eq!(violated(Fidelity::Full, 2, true, 9), [45]);
     assert_eq!(violated(Fidelity::Fast, 1, true, 9), [45]);
+}
+
+/// Service 0 has acquired partition 0 on broker 0, where entry 2 is pending under its former owner.
+fn taking_over(order: Order, brokers: usize) -> Bench {
+    let mut plan = consuming();
+    plan.brokers.resize(brokers, plan.brokers[0].clone());
+    (plan.knobs.claim_idle_ms, plan.knobs.claim_period_ms) = (10_000, 500);
+    let exclusive = Some(Exclusive { order, ..Exclusive::default() });
+    plan.services.iter_mut().flat_map(|service| &mut service.consumes).for_each(|of| of.exclusive = exclusive);
+    let mut bench = bench_of(plan);
+    set_field(&mut bench, "streaming:mq:lease:t0:g0:own", "0", &[b"1 ", ONE].concat());
+    bench.added(2);
+    bench.pending(2, OTHER, None, 0);
+    bench
+}
+
+fn set_field(bench: &mut Bench, key: &'static str, field: &'static str, value: &[u8]) {
+    bench.change(Change::Field { key: key.into(), field: field.into(), value: Some(Bytes::copy_from_slice(value)) });
+}
+
+/// Service 0 loses a connection on which it has sent a claim.
+fn lose_claim(bench: &mut Bench) {
+    let to = Endpoint::Ip(broker_address(0, false));
+    bench.service(What::Dialled { conn: ConnId::from_parts(2, 0), line: Line(2), to });
+    bench.service(What::Wrote { line: Line(2), command: Word::Script(Script::Claim), bytes: 100 });
+    bench.service(What::HungUp(Line(2)));
+}
+
+#[test]
+fn only_an_ordered_partition_that_is_not_open_may_wait_for_another_broker() {
+    let violated = |order, brokers, is_open| {
+        let mut bench = taking_over(order, brokers);
+        (0..).take(brokers).for_each(|broker| bench.see(Host::Broker(broker), What::Keeps(STORE.into())));
+        if is_open {
+            set_field(&mut bench, "streaming:mq:lease:t0:g0", "open 0", b"1");
+        }
+        wait(&mut bench, 40);
+        bench.violated()
+    };
+    assert_eq!(violated(Order::Key, 2, false), NOTHING);
+    assert_eq!(violated(Order::Key, 2, true), [45]);
+    assert_eq!(violated(Order::Key, 1, false), [45]);
+    assert_eq!(violated(Order::None, 2, false), [45]);
+}
+
+#[test]
+fn only_an_ordered_partition_may_wait_behind_a_suspect_and_only_while_the_suspect_must() {
+    let violated = |order, seconds| {
+        let mut bench = taking_over(order, 1);
+        bench.added(1);
+        bench.pending_at(1, OTHER, None, 0, 2);
+        lose_claim(&mut bench);
+        wait(&mut bench, seconds);
+        bench.violated()
+    };
+    assert_eq!(violated(Order::Key, 17), NOTHING);
+    assert_eq!(violated(Order::Key, 21), [45]);
+    assert_eq!(violated(Order::None, 17), [45]);
+}
+
+#[test]
+fn only_a_suspect_may_wait_after_a_lost_claim_and_only_for_the_claim_time() {
+    for (deliveries, seconds, violated) in [(2, 36, vec![]), (2, 39, vec![45]), (1, 9, vec![45])] {
+        let mut bench = bench();
+        bench.added(1);
+        bench.pending_at(1, ONE, None, 0, deliveries);
+        lose_claim(&mut bench);
+        wait(&mut bench, seconds);
+        assert_eq!(bench.violated(), violated, "{deliveries} deliveries, {seconds} s");
+    }
 }
 
 #[test]

@@ -183,14 +183,23 @@ impl Sender {
             // After a pause the service acts on information from before the pause.
             What::Resumed => self.probed_us.clear(),
             What::Submitted { item, accepted: Ok(()) } => self.wants(*item, scene),
-            What::Done { item, .. } => {
+            What::Done { item, result } => {
                 self.unplaced.remove(item);
+                let word = Word::Add(Some(*item));
+                let wires = scene
+                    .lines
+                    .of(service)
+                    .filter(|wire| result.is_err() && wire.unanswered.iter().any(|of| *of == word));
+                for (broker, accepted_at) in wires.filter_map(|wire| send(wire, &word, scene)) {
+                    self.fairness.on_abandoned(broker, accepted_at);
+                }
             }
             What::Turn { .. } => {
                 self.conserves(service, seen.at, scene, verdict);
                 self.count_unwritten(service, scene);
                 self.read_in_turn.clear();
                 if std::mem::take(&mut self.dealt_before) {
+                    self.fairness.on_released();
                     self.fairness.restart_count();
                 }
             }
@@ -342,8 +351,13 @@ impl Sender {
             return;
         }
         let half = scene.plan.knobs.pipeline as usize / 2;
-        let has_room =
-            |standing: &&Standing| scene.lines.to(service, standing.address).all(|wire| wire.unanswered.len() <= half);
+        // A broker that has moved is used at only one address, which can be the old one until its connection times out.
+        let has_room = |standing: &&Standing| {
+            let broker = broker_of(standing.address, scene.plan);
+            let is_same = |to| to == standing.address || (broker.is_some() && broker_of(to, scene.plan) == broker);
+            let mut addresses = able(service, scene).map(|other| other.address).filter(|to| is_same(*to));
+            addresses.all(|to| scene.lines.to(service, to).all(|wire| wire.unanswered.len() <= half))
+        };
         if let Some(standing) = able(service, scene).find(has_room) {
             verdict.fail(18, at, Host::Service(service), || {
                 format!(

@@ -30,6 +30,8 @@ pub(super) struct Fairness {
 struct Share {
     /// When each unconfirmed send was accepted, keyed or not, in the order in which they were written.
     unconfirmed: VecDeque<u64>,
+    /// The unconfirmed sends that were cancelled or have timed out. The producer no longer counts them as load.
+    abandoned: Vec<u64>,
     /// The time of the last late confirmation, until a later send is confirmed promptly.
     late_at: Option<u64>,
     /// The most lost turns that the broker may still make up.
@@ -39,8 +41,10 @@ struct Share {
     /// The sends that passed the broker while it had yet to answer a registration. They become `owed` if the reply is
     /// late or lost, or if the sends that waited for it show that the broker was behind.
     passed_while_asked: u64,
-    /// The sends confirmed since then and before the reply. They added to the load of those that waited for it.
+    /// The sends confirmed since then, before those that waited for the reply were written. They added to the load of those.
     ended_while_asked: usize,
+    /// A registration was answered in this turn. The sends that waited for it are written when the turn ends.
+    is_releasing: bool,
     /// The unkeyed sends since the count began, without those that may have made up for a lost turn.
     received: u64,
     /// All unkeyed sends since the count began, plus the turns that the broker may have lost.
@@ -71,11 +75,16 @@ impl Fairness {
         }
     }
 
+    /// Records that a send has failed while its reply is outstanding.
+    pub(super) fn on_abandoned(&mut self, broker: u32, accepted_at: u64) {
+        self.brokers.entry(broker).or_default().abandoned.push(accepted_at);
+    }
+
     /// Records the reply to a send, or the loss of its connection.
     pub(super) fn on_ended(&mut self, broker: u32, accepted_at: u64, now: u64) {
         let share = self.brokers.entry(broker).or_default();
         let is_late = now - accepted_at > PROMPT_US;
-        if share.passed_while_asked > 0 && !is_late && !share.registrations.is_empty() {
+        if share.passed_while_asked > 0 && !is_late && (share.is_releasing || !share.registrations.is_empty()) {
             share.ended_while_asked += 1;
         } else {
             let passed = std::mem::take(&mut share.passed_while_asked);
@@ -84,6 +93,10 @@ impl Fairness {
         }
         if let Some(at) = share.unconfirmed.iter().position(|other| *other == accepted_at) {
             share.unconfirmed.remove(at);
+        }
+        // Sends that were accepted together cannot be told apart, so the last of them counts as the abandoned one.
+        if !share.abandoned.is_empty() && !share.unconfirmed.contains(&accepted_at) {
+            share.abandoned.retain(|other| *other != accepted_at);
         }
         if is_late {
             share.late_at = Some(now);
@@ -101,10 +114,16 @@ impl Fairness {
     pub(super) fn on_registration_ended(&mut self, broker: u32, is_lost: bool, now: u64) {
         let share = self.brokers.entry(broker).or_default();
         let is_late = share.registrations.pop_front().is_some_and(|written_at| now - written_at > PROMPT_US);
+        share.is_releasing = !is_lost;
         if is_late || is_lost {
             share.owed += std::mem::take(&mut share.passed_while_asked);
             share.ended_while_asked = 0;
         }
+    }
+
+    /// Records the end of a turn in which a registration was answered.
+    pub(super) fn on_released(&mut self) {
+        self.brokers.values_mut().for_each(|share| share.is_releasing = false);
     }
 
     /// Records that an unkeyed send went to `to`. Call it before [`Self::on_written`].
@@ -168,7 +187,8 @@ impl Fairness {
 
     /// The candidates that are late or overloaded.
     fn behind(&mut self, candidates: &[Candidate], continues_turn: bool, now: u64) -> Vec<u32> {
-        let load = |broker| self.brokers.get(&broker).map_or(0, |share: &Share| share.unconfirmed.len());
+        let counted = |share: &Share| share.unconfirmed.len().saturating_sub(share.abandoned.len());
+        let load = |broker| self.brokers.get(&broker).map_or(0, counted);
         let least = candidates.iter().map(|candidate| load(candidate.broker)).min().unwrap_or(0);
         // A producer may compare the loads only once per round.
         let least_in_round = self.least_loads.iter().copied().fold(least, usize::min);

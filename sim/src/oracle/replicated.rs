@@ -32,6 +32,8 @@ pub(super) struct Replicated {
     confirmed: BTreeSet<Copy>,
     /// The connections on which each message was stored.
     written: BTreeSet<(Line, Item)>,
+    /// The connections on which a marker was refused. Without it, `WAIT` does not cover a message that was already scheduled.
+    unmarked: BTreeSet<Line>,
 }
 
 impl Oracle for Replicated {
@@ -46,9 +48,20 @@ impl Oracle for Replicated {
             (Host::Broker(_), What::Executed { line, command: Word::Add(Some(item)), refused: None })
                 if is_replicated(*item) && !self.written.insert((*line, *item)) =>
             {
-                verdict.fail(72, seen.at, seen.host, || {
-                    format!("{item} was stored twice through connection {}; another WAIT would have sufficed", line.0)
-                });
+                let is_scheduled = scene.plan.work.get(item.0 as usize).is_some_and(|work| work.delay_ms.is_some());
+                if !verdict
+                    .exempts(is_scheduled && self.unmarked.contains(line), "exempt from 72: a marker was refused")
+                {
+                    verdict.fail(72, seen.at, seen.host, || {
+                        format!(
+                            "{item} was stored twice through connection {}; another WAIT would have sufficed",
+                            line.0
+                        )
+                    });
+                }
+            }
+            (Host::Broker(_), What::Executed { line, command: Word::Other("WriteProbe"), refused: Some(_) }) => {
+                self.unmarked.insert(*line);
             }
             (Host::Broker(broker), What::Forgot(_)) => {
                 self.doubtful.extend(self.held.values().filter(|copy| copy.0 == broker));

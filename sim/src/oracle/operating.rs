@@ -9,9 +9,11 @@ use bytes::Bytes;
 use flota_core::reply::StreamId;
 
 use super::hands::group_number;
+use super::owners::partition_of;
+use super::planned::has_fault;
 use super::{Oracle, Scene, Verdict};
 use crate::broker::{Change, Why};
-use crate::plan::{Chore, Plan};
+use crate::plan::{Chore, Plan, Trouble};
 use crate::seen::{Delivered, Given, Host, Item, Operated, Seen, What, Word};
 
 /// The number of messages that a drain moves at once. One interruption may leave that many on two brokers.
@@ -30,6 +32,8 @@ pub(crate) struct Operating {
     emptied: BTreeSet<u32>,
     /// Whether each group was created only after a drain, which does not move the messages that the others have handled.
     is_late: BTreeMap<u8, bool>,
+    /// When each group was first created on each broker, by broker, topic and group.
+    arrived: BTreeMap<(u32, u8, u8), u64>,
     /// The start of each pause, by topic and group.
     paused: BTreeMap<(u8, u8), u64>,
     /// The number of active faults. `troubled_at` is the end of the last one.
@@ -99,7 +103,11 @@ impl Oracle for Operating {
             }
             let topic = scene.plan.work.get(item.0 as usize).map(|work| work.topic);
             let mut owed = groups(scene.plan, topic).filter(|group| self.is_late.get(group) != Some(&true));
-            if let Some(group) = owed.find(|group| !self.handled.contains(&(item, *group))) {
+            let is_lost = |group: &u8| {
+                !self.handled.contains(&(item, *group))
+                    && !verdict.exempts(self.may_be_trimmed(item, *group, scene), "exempt from 62: broker full")
+            };
+            if let Some(group) = owed.find(is_lost) {
                 verdict.fail(62, scene.at, Host::World, || {
                     format!("{item} is lost: group g{group} did not handle it and it is not a dead letter")
                 });
@@ -109,6 +117,16 @@ impl Oracle for Operating {
 }
 
 impl Operating {
+    /// Whether a message's broker was full after storing it and before it knew a group. A full broker does not keep the
+    /// messages that all its groups have acknowledged.
+    fn may_be_trimmed(&self, item: Item, group: u8, scene: &Scene<'_>) -> bool {
+        let (state, work) = (&scene.ledger.items[item.0 as usize], &scene.plan.work[item.0 as usize]);
+        let Some(&(broker, _, stored)) = state.stores.first() else { return false };
+        let arrived = self.arrived.get(&(broker, work.topic, group)).copied().unwrap_or(scene.at);
+        let is_full = |what: &Trouble| *what == Trouble::BrokerFull { broker };
+        !state.acks.is_empty() && arrived > stored && has_fault(stored, arrived, scene, is_full)
+    }
+
     fn operated(&mut self, operated: Operated, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         match operated {
             Operated::Emptied(broker) => {
@@ -148,9 +166,12 @@ impl Operating {
     }
 
     fn judge_emptied(&mut self, broker: u32, change: &Change, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
-        if let Change::Group { group, .. } = change
+        if let Change::Group { key, group, .. } = change
             && let Some(group) = group_number(group)
         {
+            if let Some((topic, _)) = partition_of(key) {
+                self.arrived.entry((broker, topic, group)).or_insert(seen.at);
+            }
             self.is_late.entry(group).or_insert(!self.emptied.is_empty());
         }
         // A late group reads what retention has kept on an emptied broker, and may retry or dead-letter it.

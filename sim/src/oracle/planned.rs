@@ -32,7 +32,7 @@ fn first_drain(scene: &Scene<'_>) -> u64 {
 }
 
 /// Whether a selected fault was active between two true times, or shortly before. An absent group is not a fault.
-fn has_fault(from: u64, until: u64, scene: &Scene<'_>, is_selected: impl Fn(&Trouble) -> bool) -> bool {
+pub(super) fn has_fault(from: u64, until: u64, scene: &Scene<'_>, is_selected: impl Fn(&Trouble) -> bool) -> bool {
     scene.plan.faults.iter().filter(|fault| is_selected(&fault.what)).any(|fault| {
         let is_absence = matches!(fault.what, Trouble::ServiceCrash { .. } | Trouble::ServiceStop { .. })
             && fault.until_ms() >= scene.plan.heal_at_ms;

@@ -97,7 +97,8 @@ pub enum AnyScenario {
     ///   drain began, was released by a shutdown or may have been undone by a failover.
     /// - A handled id is not handled again (75), except during a failover, an outage or a restart, or in the 4 s after one.
     /// - A key's order holds (75), except:
-    ///   - in a group that ran during the drains, if one of them has reported `order_at_risk` for it;
+    ///   - if a drain has reported `order_at_risk` for the group, and the group ran during the drains or the key went
+    ///     from one draining broker to another;
     ///   - for a resent message whose first copy has expired;
     ///   - if a server is down or full during the drains, or a drain or a producer restarts;
     ///   - for a key that its producer moved off a broker that was not draining, or whose new home was failing over

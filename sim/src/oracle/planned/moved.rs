@@ -1,7 +1,8 @@
 //! Invariant 75: a moved message keeps its attempt number, due time, expiry, deduplication record and place in its key's
 //! order.
 //!
-//! Order is judged for all ordered groups, except one that ran during the drains and for which a drain has reported a risk.
+//! Order is judged for all ordered groups, except one for which a drain has reported a risk, if that group ran during the drains
+//! or the key went from one draining broker to another.
 //! It is not judged if a drain or a producer restarted or a server was down or full during the drains, or for a key that
 //! its producer moved away from a broker that was not draining. Attempts and deduplication are not judged for a delivery
 //! that a failover or a fault may have left unrecorded.
@@ -189,8 +190,8 @@ impl Moved {
             self.ran.contains(&(work.topic, group)),
             format!("group {} of {} ", Plan::group(group), Plan::topic(work.topic)),
         );
-        let is_reported = has_run && self.risks.iter().any(|risk| risk.contains(&name));
-        if verdict.exempts(is_reported, "exempt from 75: order, group ran and the risk was reported")
+        let is_reported = self.risks.iter().any(|risk| risk.contains(&name));
+        if verdict.exempts(has_run && is_reported, "exempt from 75: order, group ran and the risk was reported")
             || verdict.exempts(has_fault(first, last, scene, is_outage), "exempt from 75: order, outage or restart")
             || verdict.exempts(self.has_strayed(item, scene), "exempt from 75: order, producer moved the key")
         {
@@ -202,7 +203,9 @@ impl Moved {
         // A drain that is out of time does not wait for a key's new home to fail over. It uses the next broker.
         let has_failover = self.planned.failovers.iter().any(|failover| failover.broker == home);
         let is_displaced = home != broker && has_failover && self.has_hurried(scene);
+        let is_split = is_reported && other > item && self.are_from_two_drains(item, other, scene);
         if verdict.exempts(is_displaced, "exempt from 75: order, drain out of time in a failover")
+            || verdict.exempts(is_split, "exempt from 75: order, two brokers drained and the risk was reported")
             || verdict.exempts(has_expired_copy(item, scene), "exempt from 75: order, first copy expired")
         {
             return None;
@@ -214,6 +217,15 @@ impl Moved {
             return None;
         };
         (*confirmed < sent).then(|| format!("after {other}, a later message of its key"))
+    }
+
+    /// Whether a producer sent `newer` to a broker that was draining too, while `older` was leaving another.
+    fn are_from_two_drains(&self, older: Item, newer: Item, scene: &Scene<'_>) -> bool {
+        let first_store = |item: Item| scene.ledger.items[item.0 as usize].stores.first();
+        let (Some(&(one, ..)), Some(&(other, _, at))) = (first_store(older), first_store(newer)) else { return false };
+        let [one, other] = [one, other].map(|server| self.planned.broker_of(server));
+        let was_draining = |broker| drains(scene).any(|(source, from)| source == broker && from <= at);
+        one != other && was_draining(one) && was_draining(other)
     }
 
     /// Whether a drain for shutdown reached the stage in which it moves all messages: its last quarter, or its last 10 s.

@@ -24,6 +24,10 @@ pub struct Ears {
     stored: u64,
     /// When the application sent each message.
     sent_at: BTreeMap<Item, u64>,
+    /// The highest id of each stream that was deleted while its broker kept running, by broker and channel.
+    deleted_up_to: BTreeMap<(u32, String), StreamId>,
+    /// The places of the entries that the successor of such a stream has stored under an id that is not higher.
+    reissued: BTreeSet<u64>,
 }
 
 /// A published message as stored on one broker.
@@ -77,6 +81,8 @@ impl Ears {
             channels: plan.services.iter().map(|service| channels(&service.listens)).collect(),
             stored: 0,
             sent_at: BTreeMap::new(),
+            deleted_up_to: BTreeMap::new(),
+            reissued: BTreeSet::new(),
         }
     }
 
@@ -109,14 +115,31 @@ impl Ears {
                     state.since.is_some_and(|since| lying.at >= since) && !state.heard.contains_key(&lying.item);
                 let untold = || !state.missed.iter().any(|missed| covers(missed, broker, lying.id));
                 let owed = match lying.gone {
-                    None => unheard,
-                    Some(Gone::Trimmed) => unheard && untold() && !self.lies_elsewhere(state, lying),
+                    None => unheard && !self.is_passed_over(state, broker, lying),
+                    Some(Gone::Trimmed) => {
+                        unheard
+                            && untold()
+                            && !self.lies_elsewhere(state, lying)
+                            && !self.is_passed_over(state, broker, lying)
+                    }
                     // A subscriber cannot know about entries that a broker lost before they were read.
                     Some(Gone::Forgotten) => false,
                 };
                 owed.then(|| Owed { service: *service, ear: *ear, broker, lying: lying.clone() })
             })
         })
+    }
+
+    /// Whether a subscriber has read past an entry that a broker with its clock set back has stored after `FLUSHALL`. Its
+    /// connection stayed open, so it had no reason to check its cursor.
+    fn is_passed_over(&self, state: &EarState, broker: u32, of: &Lying) -> bool {
+        let is_beyond = |later: &&Lying| later.place > of.place && !self.reissued.contains(&later.place);
+        self.reissued.contains(&of.place)
+            && self
+                .lying(broker, &state.channel)
+                .iter()
+                .filter(is_beyond)
+                .any(|later| state.heard.contains_key(&later.item))
     }
 
     /// Whether a duplicate of the message is still stored.
@@ -187,6 +210,9 @@ impl Ears {
                     let is_stamped = fields.iter().step_by(2).any(|name| name == "stored-ms");
                     let at = self.sent_at.get(&item).copied().filter(|_| is_stamped).unwrap_or(at);
                     self.stored += 1;
+                    if self.deleted_up_to.get(&(broker, channel.to_string())).is_some_and(|last| id <= last) {
+                        self.reissued.insert(self.stored);
+                    }
                     all.push(Lying { id: *id, item, at, place: self.stored, gone: None, is_back: false });
                 }
             }
@@ -197,6 +223,11 @@ impl Ears {
                 lying.into_iter().for_each(|lying| lying.gone = Some(gone));
             }
             Change::StreamGone { key } => {
+                if let Some(channel) = channel_of(key).filter(|_| !self.recovering.contains(&broker))
+                    && let Some(last) = self.lying(broker, channel).iter().map(|lying| lying.id).max()
+                {
+                    self.deleted_up_to.insert((broker, channel.to_string()), last);
+                }
                 let all = self.of(broker, key).into_iter().flatten().filter(|lying| lying.gone.is_none());
                 all.for_each(|lying| lying.gone = Some(Gone::Forgotten));
             }

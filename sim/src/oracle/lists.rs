@@ -27,6 +27,8 @@ pub(crate) struct Queueing {
     arrived: Vec<(u32, Item)>,
     /// The messages that have been delivered, by broker.
     taken: BTreeSet<(u32, Item)>,
+    /// Those of them that a broker has reloaded from its disk.
+    restored: BTreeSet<(u32, Item)>,
     /// The messages that a handler has finished, by broker.
     done: BTreeSet<(u32, Item)>,
     /// Brokers that are reloading their data from disk.
@@ -107,7 +109,9 @@ impl Queueing {
     fn changed(&mut self, broker: u32, key: &Bytes, messages: &[Bytes]) {
         let now: BTreeSet<Item> = messages.iter().filter_map(|message| world::item_pushed(message)).collect();
         let before = self.lay.remove(&(broker, key.clone())).unwrap_or_default();
-        if !self.recovering.contains(&broker) && !self.by_operator {
+        if self.recovering.contains(&broker) {
+            self.restored.extend(now.iter().map(|item| (broker, *item)).filter(|of| self.taken.contains(of)));
+        } else if !self.by_operator {
             self.missing.extend(before.difference(&now).map(|item| (broker, *item)));
             self.arrived.extend(now.difference(&before).map(|item| (broker, *item)));
         }
@@ -121,7 +125,12 @@ impl Queueing {
     fn judge_moves(&mut self, at: u64, scene: &Scene<'_>, verdict: &mut Verdict) {
         for (broker, item) in std::mem::take(&mut self.arrived) {
             let places = self.lay.iter().filter(|((of, _), items)| *of == broker && items.contains(&item)).count();
-            if places > stores(scene, broker, item).max(1) {
+            // A consumer that removes what it reads puts its own copy back, also after a crash has undone the removal.
+            let is_restored = || is_at_most_once(scene.plan, item) && self.restored.contains(&(broker, item));
+            let most = stores(scene, broker, item).max(1);
+            if places > most
+                && !verdict.exempts(places == most + 1 && is_restored(), "exempt from 30: a crash undid a read")
+            {
                 verdict.fail(30, at, Host::Broker(broker), || format!("{item} is stored in {places} places at once"));
             }
         }

@@ -13,7 +13,7 @@ use super::ears::channel_of;
 use super::hands::Spot;
 use super::{Ears, Hands, Owners, Queues};
 use crate::broker::{Change, Why, msgpack};
-use crate::plan::{PermanentFault, PermanentKind, Plan, Planned};
+use crate::plan::{PermanentFault, PermanentKind, Plan, Planned, Trouble};
 use crate::seen::{Host, Item, Line, Phase, Place, Seen, What, Word};
 use crate::world;
 
@@ -216,6 +216,16 @@ impl Ledger {
                 || is_since(pair.replica)
                 || failovers.any(|of| planned.at_risk(of).contains(stored))
         })
+    }
+
+    /// Whether a message was stored on a former replica that has gone down since. A producer that has seen a replica with
+    /// the store's id treats that restart like a failover.
+    pub(super) fn has_restarted_after_promotion(&self, item: Item, plan: &Plan) -> bool {
+        let first = self.items.get(item.0 as usize).and_then(|state| state.stores.first());
+        let Some(&(broker, _, stored)) = first else { return false };
+        let mut demotions = plan.faults.iter().filter(|fault| fault.what == Trouble::BrokerReplica { broker });
+        demotions.any(|fault| fault.at_ms * 1_000 < stored)
+            && self.downs.range((broker, stored)..=(broker, u64::MAX)).next().is_some()
     }
 
     /// Whether a message waits among the scheduled ones of a broker.

@@ -176,7 +176,12 @@ impl Producer {
             return;
         }
         let once = scene.plan.work.get(item.0 as usize).is_some_and(|work| work.at_most_once);
-        let doubt = self.item(item).is_some_and(|sent| sent.doubt) || scene.ledger.may_be_resent(item);
+        let doubt = self.item(item).is_some_and(|sent| sent.doubt)
+            || scene.ledger.may_be_resent(item)
+            || verdict.exempts(
+                scene.ledger.has_restarted_after_promotion(item, scene.plan),
+                "exempt from 6: a former replica restarted",
+            );
         if once || !doubt {
             let why = if once { "its policy is at-most-once" } else { "no connection that carried it was lost" };
             verdict.fail(6, at, host, || {

@@ -62,7 +62,8 @@ pub enum AnyScenario {
     /// | 71 | At most 8% of calls take as long as the slow broker's replies |
     ///
     /// Fewer brokers use a consumer's credit less well, so 90% of the rate that the healthy brokers would give alone is
-    /// also enough for invariant 71 (80% if only one is healthy).
+    /// also enough for invariant 71 (80% if only one is healthy). With less than two credits per stream, they give one message
+    /// per stream and round trip.
     ///
     /// Each workload has a fixed length of at most [`usual_ms`](Self::usual_ms). A longer duration does not extend it.
     Unequal,

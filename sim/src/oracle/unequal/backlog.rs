@@ -70,7 +70,7 @@ impl Backlog {
         let lists = plan.services.iter().flat_map(|service| &service.takes).map(|takes| takes.handler_us);
         let round_trip_us = 2 * (plan.network.latency_us + plan.network.jitter_us);
         let cycle_us = round_trip_us + topics.chain(lists).max().unwrap_or(0) + round_trip_us / healthy;
-        self.limit * 1_000_000 / cycle_us.max(1)
+        (self.limit * 1_000_000 / cycle_us.max(1)).min(scarce_rate(healthy, round_trip_us, plan).unwrap_or(u64::MAX))
     }
 
     /// Accounts for the time since the last observation, in which `delivered` messages were delivered.
@@ -140,6 +140,16 @@ impl Oracle for Backlog {
             )
         });
     }
+}
+
+/// The most deliveries per second from `healthy` brokers, if all consumers have less than two credits for each stream. After a
+/// moment in which handlers hold most of those, such a consumer reads one entry of each stream at a time, slow broker or not.
+fn scarce_rate(healthy: u64, round_trip_us: u64, plan: &Plan) -> Option<u64> {
+    let (consumers, partitions) =
+        (plan.services.iter().flat_map(|service| &service.consumes), u64::from(plan.partitions));
+    let is_scarce = consumers.clone().all(|of| u64::from(of.in_flight) < 2 * partitions * plan.brokers.len() as u64);
+    let reads = consumers.count() as u64 * healthy * partitions;
+    (is_scarce && reads > 0).then(|| reads * 1_000_000 / round_trip_us.max(1))
 }
 
 impl Rate {

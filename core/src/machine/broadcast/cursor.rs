@@ -256,18 +256,20 @@ impl Cursor {
     /// Compares the entries read with the server's count. At the end of the stream, any difference was removed
     /// unnoticed: an operator can trim to fewer entries than a channel's limit allows.
     fn count(&mut self, found: &Found) -> Option<Missed> {
-        // A read passes into a recreated stream unnoticed if the connection stays open.
-        self.ordinal.take_if(|ordinal| found.added.is_some_and(|added| added < *ordinal));
+        // A read passes into a recreated stream unnoticed if the connection stays open. It has skipped the first entries
+        // if the clock was set back.
+        let recreated = self.ordinal.take_if(|ordinal| found.added.is_some_and(|added| added < *ordinal));
+        let lost = recreated.map(|_| Missed { after: self.sure, before: None, count: None, forgotten: true });
         let counted = found.added.zip(self.ordinal);
         let ahead = counted.map(|(added, ordinal)| added.saturating_sub(ordinal));
         if found.last.id != self.at.id {
             self.behind = ahead.unwrap_or(self.behind.max(1));
-            return None;
+            return lost;
         }
         let after = core::mem::replace(&mut self.sure, self.at.id);
         (self.ordinal, self.behind) = (found.added, 0);
         let missed = |count| Missed { after, before: Some(self.at.id), count: Some(count), forgotten: false };
-        ahead.filter(|count| *count > 0).map(missed)
+        lost.or(ahead.filter(|count| *count > 0).map(missed))
     }
 }
 

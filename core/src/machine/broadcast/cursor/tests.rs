@@ -183,3 +183,17 @@ fn the_count_of_a_deleted_stream_hides_no_gap_in_its_successor() {
     assert!(at_seven(Some(5)).check(&before, 0, &recreated).is_some());
     assert!(at_seven(Some(5)).resume(&recreated, NOW, true).is_some());
 }
+
+#[test]
+fn a_read_that_has_passed_into_a_recreated_stream_reports_one_gap() {
+    // The new stream has reissued 6 and 7, so the read began at 8.
+    for last in [8, 9] {
+        let mut cursor = at_seven(Some(5));
+        cursor.pass(id(8), MessageName::Id(MessageId([8; 16])));
+        let found = Found { at: named(8), ..stream(6, last, Some(u64::from(last) - 5)) };
+        let lost = Missed { after: id(5), before: None, count: None, forgotten: true };
+        assert_eq!(cursor.resume(&found, NOW, true), Some(lost));
+        assert_eq!(cursor.resume(&found, NOW, true), None);
+        assert_eq!(cursor.id(), id(8));
+    }
+}

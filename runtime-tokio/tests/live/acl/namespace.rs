@@ -51,7 +51,8 @@ fn keys(servers: &[Redis], pattern: &str) -> BTreeSet<String> {
 
 fn assert_confined(servers: &[Redis]) {
     assert_eq!(refused(servers), [""; 0]);
-    assert_eq!(keys(servers, "*"), keys(servers, "shop:*"));
+    // One listing, because a key can expire or appear between two.
+    assert_eq!(Vec::from_iter(keys(servers, "*").into_iter().filter(|key| !key.starts_with("shop:"))), [""; 0]);
 }
 
 async fn use_every_pattern(client: &Client) {

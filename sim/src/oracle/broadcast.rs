@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::ears::{Gone, channel_of};
 use super::{Oracle, Scene, Verdict};
 use crate::broker::Change;
-use crate::seen::{Broadcast, Host, Seen, What};
+use crate::seen::{Broadcast, Host, Phase, Seen, What};
 
 #[derive(Default)]
 pub(crate) struct Broadcasting {
@@ -28,6 +28,11 @@ impl Oracle for Broadcasting {
             (Host::Service(service), _) => service,
             (Host::Broker(broker), What::Forgot(_)) => return self.lengths.retain(|(of, _), _| *of != broker),
             (Host::Broker(broker), What::Changed(change)) => return self.changes(broker, change, seen, scene, verdict),
+            (_, What::Phase(Phase::Quiesce)) => {
+                verdict
+                    .exempts(scene.ledger.ears.has_passed_over(), "exempt from 31: an id was reissued after FLUSHALL");
+                return;
+            }
             _ => return,
         };
         match &seen.what {

@@ -131,7 +131,7 @@ impl Ears {
     }
 
     /// Whether a subscriber has read past an entry that a broker with its clock set back has stored after `FLUSHALL`. Its
-    /// connection stayed open, so it had no reason to check its cursor.
+    /// connection stayed open, so only the stream's counts can show the gap, and not on every server.
     fn is_passed_over(&self, state: &EarState, broker: u32, of: &Lying) -> bool {
         let is_beyond = |later: &&Lying| later.place > of.place && !self.reissued.contains(&later.place);
         self.reissued.contains(&of.place)
@@ -140,6 +140,16 @@ impl Ears {
                 .iter()
                 .filter(is_beyond)
                 .any(|later| state.heard.contains_key(&later.item))
+    }
+
+    /// Whether a subscriber has not received a message, and is not owed it for that reason.
+    pub(super) fn has_passed_over(&self) -> bool {
+        self.ears.values().any(|state| {
+            let here = self.lying.iter().filter(|((_, channel), _)| *channel == state.channel);
+            here.flat_map(|((broker, _), all)| all.iter().map(|lying| (*broker, lying))).any(|(broker, lying)| {
+                self.is_passed_over(state, broker, lying) && !state.heard.contains_key(&lying.item)
+            })
+        })
     }
 
     /// Whether a duplicate of the message is still stored.

@@ -3,6 +3,9 @@
 //! The oracle does not read `WAIT` or the replica's position. It compares what a broker held before a failover with what
 //! it holds afterwards, and checks that no copy which a producer reported as confirmed is missing.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;

@@ -38,6 +38,11 @@ impl Bench {
         Self { at: 1_000_000, ledger, lines, oracle, verdict: Verdict::default(), plan }
     }
 
+    pub(super) fn with_replicas(mut self) -> Self {
+        self.ledger.expect_replication();
+        self
+    }
+
     pub(super) fn see(&mut self, host: Host, what: What) {
         let seen = Seen { at: self.at, host, what };
         self.ledger.see(&seen);

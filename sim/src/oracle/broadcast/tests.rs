@@ -130,6 +130,25 @@ fn a_trim_needs_no_report_if_a_crash_has_undone_it() {
 }
 
 #[test]
+fn only_a_reissued_id_that_the_subscriber_has_read_past_may_be_missed() {
+    for (old, is_past, violated) in [(1, true, &NOTHING[..]), (1, false, &[31]), (0, true, &[31])] {
+        let mut bench = bench();
+        stored(&mut bench, 0, old);
+        heard(&mut bench, 0, old);
+        bench.change(Change::StreamGone { key: Bytes::from_static(KEY) });
+        stored(&mut bench, 0, 1 - old);
+        if is_past {
+            stored(&mut bench, 0, 2);
+            heard(&mut bench, 0, 2);
+        }
+        bench.late();
+        bench.see(Host::World, What::Phase(Phase::Quiesce));
+        assert_eq!(bench.violated(), violated, "{old} {is_past}");
+        assert_eq!(bench.hits("exempt from 31: an id was reissued after FLUSHALL"), u64::from(violated.is_empty()));
+    }
+}
+
+#[test]
 fn a_channel_does_not_outgrow_its_cap_by_more_than_a_node() {
     let mut bench = bench();
     bench.plan.knobs.keep = 0;

@@ -83,6 +83,25 @@ fn a_message_must_not_have_more_copies_than_pushes() {
 }
 
 #[test]
+fn only_an_at_most_once_consumer_may_add_a_copy_after_a_crash_has_undone_its_read() {
+    for (at_most_once, crash, expected) in [(true, true, &NOTHING[..]), (true, false, &[30]), (false, true, &[30])] {
+        let mut bench = bench(at_most_once);
+        push(&mut bench, 0);
+        takes(&mut bench, 0, 0);
+        executes(&mut bench, Word::Other("list"));
+        if crash {
+            bench.broker(What::Forgot(1));
+            lies(&mut bench, HELD, &[0]);
+            bench.broker(What::Up(2));
+        }
+        executes(&mut bench, Word::Other("list"));
+        lies(&mut bench, QUEUE, &[0]);
+        executes(&mut bench, Word::Other("list"));
+        assert_eq!(bench.violated(), expected, "at most once: {at_most_once}, crash: {crash}");
+    }
+}
+
+#[test]
 fn an_in_flight_message_is_not_delivered_to_another_consumer() {
     let mut bench = bench(false);
     push(&mut bench, 0);

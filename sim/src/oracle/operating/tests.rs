@@ -3,7 +3,7 @@ use bytes::Bytes;
 use super::super::consumer::tests::{DEAD, STREAM, consuming, entry, fields};
 use super::super::testing::{Bench, NOTHING};
 use super::*;
-use crate::plan::Errand;
+use crate::plan::{Errand, Fault};
 use crate::seen::{Line, Place, Word};
 
 /// The operator's service, and its connection to broker 0.
@@ -49,6 +49,43 @@ fn a_stored_message_must_eventually_be_handled_or_dead_lettered() {
     stored(&mut bench, 3);
     bench.end();
     assert_eq!(bench.violated(), [62]);
+}
+
+#[test]
+fn a_group_is_not_owed_what_others_acknowledged_on_a_full_broker_before_it_arrived() {
+    let violated = |is_full: bool, is_acked: bool, arrives_first: bool| {
+        let mut bench = bench();
+        bench.plan.services[1].consumes[0].group = 1;
+        bench.plan.faults.extend(is_full.then_some(Fault {
+            at_ms: 0,
+            for_ms: 9_000,
+            what: Trouble::BrokerFull { broker: 0 },
+        }));
+        let arrive = |bench: &mut Bench| {
+            bench.change(Change::Group {
+                key: Bytes::from_static(STREAM),
+                group: "g1".into(),
+                at: Some(StreamId::MIN),
+            });
+        };
+        if arrives_first {
+            arrive(&mut bench);
+        }
+        stored(&mut bench, 1);
+        bench.delivered(0, 1, 1, 1);
+        bench.settled(0, 1, Given::Done);
+        if is_acked {
+            bench.acked(1);
+        }
+        bench.at += 1_000;
+        arrive(&mut bench);
+        bench.end();
+        bench.violated()
+    };
+    assert_eq!(violated(true, true, false), NOTHING);
+    for violated in [violated(false, true, false), violated(true, false, false), violated(true, true, true)] {
+        assert_eq!(violated, [62]);
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use super::*;
 use crate::broker::Why;
 use crate::oracle::testing::NOTHING;
 use crate::oracle::testing::{Bench, plan};
+use crate::plan::{Fault, Trouble};
 use crate::seen::Hand;
 use crate::world::broker_address;
 
@@ -362,4 +363,20 @@ fn the_reported_entry_id_must_match_the_stored_entry() {
     store(&mut bench, 0, 7);
     done(&mut bench, 0, Ok(place(8)));
     assert_eq!(bench.violated(), [8]);
+}
+
+#[test]
+fn a_confirmed_message_may_be_resent_only_if_a_former_replica_restarts() {
+    for (was_replica, restarts, expected) in [(true, true, &NOTHING[..]), (true, false, &[6]), (false, true, &[6])] {
+        let mut bench = bench();
+        let demotion = Fault { at_ms: 0, for_ms: 1, what: Trouble::BrokerReplica { broker: 0 } };
+        bench.plan.faults.extend(was_replica.then_some(demotion));
+        stored(&mut bench, 0);
+        if restarts {
+            bench.broker(What::Down);
+            bench.broker(What::Up(2));
+        }
+        store(&mut bench, 0, 8);
+        assert_eq!(bench.violated(), expected, "replica: {was_replica}, restart: {restarts}");
+    }
 }

@@ -68,9 +68,9 @@ impl Backlog {
     fn rate_alone(&self, healthy: u64, plan: &Plan) -> u64 {
         let topics = plan.services.iter().flat_map(|service| &service.consumes).map(|consume| consume.handler_us);
         let lists = plan.services.iter().flat_map(|service| &service.takes).map(|takes| takes.handler_us);
-        let round_trip_us = 2 * (plan.network.latency_us + plan.network.jitter_us);
+        let round_trip_us = round_trip_us(plan);
         let cycle_us = round_trip_us + topics.chain(lists).max().unwrap_or(0) + round_trip_us / healthy;
-        (self.limit * 1_000_000 / cycle_us.max(1)).min(scarce_rate(healthy, round_trip_us, plan).unwrap_or(u64::MAX))
+        self.limit * 1_000_000 / cycle_us.max(1)
     }
 
     /// Accounts for the time since the last observation, in which `delivered` messages were delivered.
@@ -127,11 +127,18 @@ impl Oracle for Backlog {
     fn end(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         let (Some(before), Some(during)) = (self.before.per_second(), self.during.per_second()) else { return };
         let healthy = self.brokers.len().saturating_sub(self.slow.len()).max(1) as u64;
-        let alone = self.rate_alone(healthy, scene.plan) * if healthy == 1 { KEPT_PERCENT } else { ALONE_PERCENT };
-        let kept = (before * KEPT_PERCENT).min(alone) / 100;
-        let least = kept * self.limit.saturating_sub(self.slow.len() as u64) / self.limit;
+        let least_of = |alone: u64| {
+            let kept =
+                (before * KEPT_PERCENT).min(alone * if healthy == 1 { KEPT_PERCENT } else { ALONE_PERCENT }) / 100;
+            kept * self.limit.saturating_sub(self.slow.len() as u64) / self.limit
+        };
+        let least = least_of(self.rate_alone(healthy, scene.plan));
         if during >= least {
             return verdict.mark("a backlog was consumed beside a slow broker");
+        }
+        let is_scarce = scarce_rate(healthy, scene.plan).is_some_and(|rate| during >= least_of(rate));
+        if verdict.exempts(is_scarce, "exempt from 71: less than two credits per stream") {
+            return;
         }
         verdict.fail(71, scene.at, Host::World, || {
             format!(
@@ -144,12 +151,16 @@ impl Oracle for Backlog {
 
 /// The most deliveries per second from `healthy` brokers, if all consumers have less than two credits for each stream. After a
 /// moment in which handlers hold most of those, such a consumer reads one entry of each stream at a time, slow broker or not.
-fn scarce_rate(healthy: u64, round_trip_us: u64, plan: &Plan) -> Option<u64> {
+fn scarce_rate(healthy: u64, plan: &Plan) -> Option<u64> {
     let (consumers, partitions) =
         (plan.services.iter().flat_map(|service| &service.consumes), u64::from(plan.partitions));
     let is_scarce = consumers.clone().all(|of| u64::from(of.in_flight) < 2 * partitions * plan.brokers.len() as u64);
     let reads = consumers.count() as u64 * healthy * partitions;
-    (is_scarce && reads > 0).then(|| reads * 1_000_000 / round_trip_us.max(1))
+    (is_scarce && reads > 0).then(|| reads * 1_000_000 / round_trip_us(plan).max(1))
+}
+
+fn round_trip_us(plan: &Plan) -> u64 {
+    2 * (plan.network.latency_us + plan.network.jitter_us)
 }
 
 impl Rate {

@@ -5,8 +5,8 @@ use flota_core::id::{ConnId, Id};
 
 use super::*;
 use crate::oracle::testing::{Bench, NOTHING, plan};
-use crate::plan::Takes;
-use crate::seen::{Hand, Item, Line, Mail, What};
+use crate::plan::{Consume, Takes};
+use crate::seen::{Hand, Host, Item, Line, Mail, What};
 use crate::world::broker_address;
 
 /// Broker 0 answers 50 ms late from 2 s to 10 s, and messages are sent one at a time.
@@ -80,4 +80,29 @@ fn a_slow_broker_must_not_be_starved() {
     bench.at = 5_600_000;
     bench.service(What::Resumed);
     assert_eq!(bench.violated(), [71]);
+}
+
+#[test]
+fn a_consumer_may_fall_to_one_message_per_round_trip_only_with_scarce_credit() {
+    for (in_flight, every_us, expected) in [(3, 8_000, &NOTHING[..]), (3, 12_000, &[71]), (4, 8_000, &[71])] {
+        let mut plan = plan(1, 2, 1);
+        (plan.partitions, plan.network.latency_us, plan.network.jitter_us) = (1, 2_500, 0);
+        plan.services[0].consumes.push(Consume { topic: 0, group: 0, in_flight, handler_us: 0, exclusive: None });
+        let mut bench = connected(plan, |plan| Box::new(backlog::Backlog::new(&unequal(), plan)));
+        let add = || What::Executed { line: Line(1), command: Word::Add(Some(Item(0))), refused: None };
+        (0..5_000).for_each(|_| bench.see(Host::Broker(1), add()));
+        while bench.at < 9_000_000 {
+            bench.at += if bench.at < 2_000_000 { 1_000 } else { every_us };
+            let mail = Mail {
+                hand: Hand { life: 1, number: 0 },
+                taker: 0,
+                item: Some(Item(0)),
+                intact: true,
+                broker: Some(1),
+            };
+            bench.service(What::Mail(Box::new(mail)));
+        }
+        bench.end();
+        assert_eq!(bench.violated(), expected, "{in_flight} credits, every {every_us} us");
+    }
 }

@@ -32,12 +32,17 @@ pub struct Difference {
 }
 
 /// Removes a plan's faults, and resets two settings that act like faults: a small send buffer, which makes a link
-/// slower than the workload, and a short wait for the first broker.
+/// slower than the workload, and a short wait for the first broker. A message that is due just as its service starts is
+/// sent a millisecond later, because either event could come first.
 #[must_use]
 pub fn without_faults(mut plan: Plan) -> Plan {
     plan.faults.clear();
     plan.network.send_buffer = Network::default().send_buffer;
     plan.knobs.send_init_ms = Knobs::default().send_init_ms;
+    for work in &mut plan.work {
+        let start_ms = plan.services.get(work.service as usize).map(|service| service.from_ms);
+        work.at_ms += u64::from(start_ms == Some(work.at_ms));
+    }
     plan
 }
 
@@ -75,6 +80,13 @@ mod tests {
         assert!(one.outcomes.iter().any(|outcome| !outcome.handled.is_empty()), "nothing was handled");
         let same = Compared { fast: one.clone(), full: one };
         assert_eq!(same.differences(), Vec::new());
+    }
+
+    #[test]
+    fn a_message_that_is_due_as_its_service_starts_is_sent_in_both_fidelities() {
+        let plan = Scenario::Calm.draw(17_995_314_320_059, 15_000);
+        assert_eq!(plan.work[95].at_ms, plan.services[plan.work[95].service as usize].from_ms);
+        assert_eq!(compare(&without_faults(plan), |_| {}).differences(), Vec::new());
     }
 
     #[test]

@@ -22,6 +22,8 @@ pub(super) struct Member {
     /// Which connection it has; another one has another number.
     pub(super) conn: u64,
     pub(super) connected: bool,
+    /// The server process that accepted the connection. No later one receives its commands.
+    pub(super) server: u64,
     /// What is in the consumer's hands: partitions taken over and not given back.
     pub(super) hands: BTreeMap<u32, Token>,
     /// Does nothing until then.
@@ -80,6 +82,7 @@ impl Member {
             lease: Lease::new(terms),
             conn: 0,
             connected: false,
+            server: 0,
             hands: BTreeMap::new(),
             suspended_until: 0,
             inbox: Vec::new(),

@@ -290,7 +290,7 @@ impl<'a> World<'a> {
 
     fn connect(&mut self, who: Who) -> Result<(), Broken> {
         let at = self.at;
-        let up = self.server.up;
+        let (up, process) = (self.server.up, self.server.process);
         let contact = self.server.contact(at);
         self.counter += 1;
         let conn = self.counter;
@@ -307,6 +307,7 @@ impl<'a> World<'a> {
         }
         member.conn = conn;
         member.connected = true;
+        member.server = process;
         let now = member.clock.now(at).mono;
         member.lease.on_contact(now, contact);
         let partitions = member.lease.sharing().0;
@@ -317,9 +318,8 @@ impl<'a> World<'a> {
 
     fn send(&mut self, who: Who, eval: Eval) {
         let at = self.at;
-        let process = self.server.process;
         let Some(member) = self.member(who) else { return };
-        let (conn, newest, name) = (member.conn, member.newest, member.name.clone());
+        let (conn, process, newest, name) = (member.conn, member.server, member.newest, member.name.clone());
         let mut words = convert::words(&Command::Eval(eval.into(), By::Sha1));
         // A planted fault may be in the script.
         words[1] = self.server.sha1.clone();

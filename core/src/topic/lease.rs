@@ -56,6 +56,8 @@
 //!   and no member receives a partition that another still uses.
 //! - If the member set is lost but the owners are not, the script restores the owners as members. Otherwise the first
 //!   member to tick could take back partitions that it had lost.
+//! - If the server's clock is set back, every member's TTL starts again, so that a dead member does not keep its share
+//!   until the clock has caught up. The same happens if the state is lost, because the state holds the last time.
 //! - If the partition count falls, a removed partition keeps its owner until that member stops reporting it. The count
 //!   may rise again before the member has heard of the removal.
 //! - A member that has said goodbye stays in the member set until its TTL ends, so that a late tick still finds its

@@ -45,7 +45,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
 }
 
 /// Seeds that found something once.
-const REMEMBERED: [u64; 11] = [
+const REMEMBERED: [u64; 13] = [
     202,
     512,
     580,
@@ -57,6 +57,8 @@ const REMEMBERED: [u64; 11] = [
     17_986_271_904_224,
     17_986_271_905_950,
     17_986_271_909_871,
+    17_995_314_322_183,
+    17_995_314_325_950,
 ];
 
 /// Runs all seeds, on all cores.

@@ -32,7 +32,7 @@ pub(super) const DIGESTS: &[&str] = &[
     "acfff414f7cb8c9b7973b90abe7c436d22683fc4", // Start
     "5676994c293ad0058782b202f44a10b567a08828", // Tail
     "e2f04105cbee56f2974f397d87a5e39443492ef2", // Take
-    "e3c64e5d9c1108bb61b3358359da798b00ee355c", // Tick
+    "c39733a6f3a74d26eb9517dbfdcc3f05c2abac30", // Tick
     "030a26814e2d8d1af3c81ae272cd57436415b4d1", // Trim
     "7eb5a3710af8d4fc31f5419e35e5f0d83a909666", // Waits
     "0f07cc1c7401b98f91eb41ccec0e134530401d35", // FreeHandled

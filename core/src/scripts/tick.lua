@@ -14,7 +14,7 @@ P = math.min(math.floor(P), WIDEST)
 local changed = P ~= n(h[7])
 
 -- what this server may have forgotten
-local back = clock - now > 1000 or gen == 0          -- without its state, it cannot know
+local back = clock - now > 1000 or gen == 0          -- the last tick's time was lost too
 local owned = redis.call('EXISTS', KEYS[2])
 local bare = owned == 0 and n(h[8]) > 0
 if owned == 1 and redis.call('EXISTS', KEYS[3]) == 0 then     -- whoever owns something was there

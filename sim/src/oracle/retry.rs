@@ -317,10 +317,12 @@ impl Retrying {
     fn taken_over(&mut self, spot: Spot, group: u8, from: &Bytes, deliveries: u64, scene: &Scene<'_>) {
         let Some(who) = Who::named(from).filter(|_| deliveries >= u64::from(SUSPECT_FROM)) else { return };
         let hands = &scene.ledger.hands;
-        // A blocking retry had a verdict each time, so its delivery count does not make it a suspect.
+        // A blocking retry had a verdict each time, so its delivery count does not make it a suspect. That also holds
+        // for the first delivery after it has moved to another consumer with its partition.
         let in_place = |hand: &HandState| {
-            let mut before = hands.at(&hand.spot).filter(|other| other.who == hand.who && other.attempt < hand.attempt);
-            before.any(|other| other.says(Given::Retry))
+            let mut retried = hands.at(&hand.spot).filter(|other| other.group == group && other.says(Given::Retry));
+            retried
+                .any(|other| other.attempt + 1 == hand.attempt || other.who == hand.who && other.attempt < hand.attempt)
         };
         let is_suspect = |hand: &&HandState| hand.deliveries >= SUSPECT_FROM && !in_place(hand);
         let mut others = hands.left(who).filter(|hand| hand.spot != spot).filter(is_suspect);

@@ -198,6 +198,8 @@ struct Claimed {
     done: bool,
     /// Entry 2 was in hand, too, delivered as often.
     neighbour: bool,
+    /// In service 0, entry 2's handler had asked for a blocking retry on this delivery.
+    neighbour_retried: Option<u32>,
     /// The process had died already when the claim ran.
     for_the_dead: bool,
     /// It had given up the connection that the claim came by.
@@ -209,6 +211,10 @@ fn die(claimed: &Claimed) -> Vec<u8> {
     let mut bench = bench();
     bench.received(1);
     bench.received(2);
+    if let Some(deliveries) = claimed.neighbour_retried {
+        bench.delivered(0, 9, 2, deliveries);
+        bench.settled(0, 9, Given::Retry);
+    }
     bench.service(What::Died(1));
     let dies = |bench: &mut Bench| bench.see(Host::Service(1), What::Died(1));
     bench.execute(Word::Script(Script::Claim));
@@ -246,6 +252,13 @@ fn a_suspected_poison_message_must_run_alone_before_it_is_dead_lettered() {
         NOTHING,
         "its acknowledgement was on the way"
     );
+}
+
+#[test]
+fn a_blocking_retry_of_another_consumer_is_no_suspect_until_a_delivery_has_no_verdict() {
+    let retried = |at| Claimed { arrived: true, neighbour: true, neighbour_retried: Some(at), ..Claimed::default() };
+    assert_eq!(die(&retried(2)), NOTHING);
+    assert_eq!(die(&retried(1)), [27]);
 }
 
 #[test]

@@ -263,6 +263,7 @@ conversations! {
     promotion_without_info
     readonly
     resend_bounded
+    resend_after_unseen_promotion
     idle_consumers_removed
     recovery_refused
     refused_after_ambiguous_send

@@ -178,6 +178,22 @@ fn a_producer_that_sees_only_the_demotion_or_the_death_sends_to_another_broker()
 }
 
 #[test]
+fn a_producer_that_has_never_seen_the_promoted_replica_sends_to_another_broker() {
+    require_redis!();
+    let (mut old, other) = (server(&[]), server(&[]));
+    let new = replica_of(old.address);
+    replicate(&old, &new);
+    promote(&new);
+    wait_for_info(&old, "connected_slaves:0");
+    let mut feed = Feed::start(&["send", "t", "--broker", &list(&[&old, &other])]);
+    feed.write(20);
+    eventually(|| (length(&old, "t"), length(&other, "t")), |(old, other)| *old > 0 && old + other == 20);
+    old.kill();
+    eventually(|| length(&other, "t"), |length| *length == 20);
+    feed.end().1.succeeded();
+}
+
+#[test]
 fn sends_that_cannot_be_stored_again_fail_the_command() {
     require_redis!();
     let old = server(&[]);

@@ -43,6 +43,9 @@ pub(super) struct Journal {
     sighted: u64,
     /// Whether another primary has had the same store id, and may be a promoted replica that has restarted since.
     has_rival: bool,
+    /// When the handshake found that the server's replicas had disconnected. One may just have been promoted, so they count
+    /// for [`KEPT_FOR`], or until a replica is listed.
+    found_alone_at: Option<Mono>,
 }
 
 /// The first `confirmed` sends lie at or before `offset`.
@@ -85,6 +88,7 @@ impl Journal {
             replicas: Vec::new(),
             sighted: 0,
             has_rival: false,
+            found_alone_at: lineage.has_backlog().then_some(now),
         };
         journal.mark(lineage, 0, now);
         journal
@@ -116,7 +120,8 @@ impl Journal {
 
     /// Whether the server had a replica lately that is not known to have the first `sends`.
     pub(super) fn is_at_risk(&self, sends: u64) -> bool {
-        self.lacks(sends) && (!self.replicas.is_empty() || (self.keeps && (self.has_rival || self.history.is_empty())))
+        let has_unlisted = self.has_rival || self.found_alone_at.is_some() || self.history.is_empty();
+        self.lacks(sends) && (!self.replicas.is_empty() || (self.keeps && has_unlisted))
     }
 
     /// Whether some of the first `sends` are neither known to be replicated nor sent again.
@@ -150,6 +155,7 @@ impl Journal {
     pub(super) fn mark(&mut self, lineage: &Lineage, confirmed: u64, now: Mono) {
         self.history = lineage.id().clone();
         self.keeps = lineage.has_backlog() || now < self.expects_replicas_until;
+        self.found_alone_at.take_if(|at| !lineage.replicas().is_empty() || now.since(*at) >= KEPT_FOR);
         if !self.keeps {
             // A replica that attaches later starts from a snapshot with these sends.
             (self.settled, self.replicated, self.kept_bytes) = (confirmed, confirmed, 0);

@@ -130,6 +130,10 @@ impl Fairness {
     pub(super) fn on_routed(&mut self, to: u32, candidates: &[Candidate], now: u64) {
         let continues_turn = self.latest.replace(to) == Some(to);
         let behind = self.behind(candidates, continues_turn, now);
+        if self.brokers.get(&to).is_some_and(|share| share.is_releasing) {
+            // The send was routed before it waited for a registration, at loads that could not be observed.
+            self.least_loads.iter_mut().take(1).for_each(|least| *least = 0);
+        }
         let most = self.brokers.values().map(|share| share.offered).max().unwrap_or(0);
         let share = self.brokers.entry(to).or_default();
         let run = apart(candidates.len()) / 2;

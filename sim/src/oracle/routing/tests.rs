@@ -251,3 +251,25 @@ fn a_draining_broker_must_get_no_sends() {
     send(&mut back, 0, 0);
     assert!(back.violated().is_empty());
 }
+
+#[test]
+fn after_a_send_that_waited_for_a_registration_the_lowest_limit_applies_for_one_round() {
+    let candidates = [0, 1].map(|broker| Candidate { broker, is_asked: false });
+    for (has_waited, later_turns, may_be_skipped) in
+        [(true, &[][..], true), (false, &[], false), (true, &[1, 0], false)]
+    {
+        let mut fairness = Fairness::default();
+        [0, 0, 0, 1, 1, 1].into_iter().for_each(|broker| fairness.on_written(broker, 0));
+        if has_waited {
+            fairness.on_registration_written(0, 0);
+            fairness.on_registration_ended(0, false, 0);
+        }
+        fairness.on_routed(0, &candidates, 0);
+        fairness.on_released();
+        later_turns.iter().for_each(|to| fairness.on_routed(*to, &candidates, 0));
+        (0..2).for_each(|_| fairness.on_written(1, 0));
+        fairness.restart_count();
+        fairness.on_routed(0, &candidates, 0);
+        assert_eq!(fairness.offered(1) == 1, may_be_skipped, "{has_waited} {later_turns:?}");
+    }
+}

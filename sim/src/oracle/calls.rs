@@ -1,8 +1,14 @@
 //! Request-reply: each call ends once and with its own reply (32). Without faults, every call gets a reply (33) and
 //! each request is served once (65).
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
+use flota_core::output::{BrokerChange, Unready, UnreadyReason};
+
+use super::routing::broker_of;
 use super::{Oracle, Scene, Verdict};
 use crate::plan::{CALM_MS, Trouble};
 use crate::seen::{CallEnd, Host, Phase, Seen, What};
@@ -11,12 +17,14 @@ use crate::seen::{CallEnd, Host, Phase, Seen, What};
 pub(crate) struct Calling {
     /// Calls in progress, by calling service and number.
     open: BTreeMap<(u32, u64), Call>,
-    /// For each call that a server received, the last process that received it.
-    served: BTreeMap<(u32, u64), (u32, u32)>,
+    /// For each call that a server received, the last process that received it, and when.
+    served: BTreeMap<(u32, u64), ((u32, u32), u64)>,
     /// Each service's newest process.
     lives: BTreeMap<u32, u32>,
     /// The end of each stopping process's grace period.
     graces: BTreeMap<(u32, u32), u64>,
+    /// When each process last left a broker for the address in a damaged announcement. Its heartbeats there stop.
+    misled: BTreeMap<(u32, u32), u64>,
     /// Whether a fault has occurred that could make a server lose a request or appear dead.
     troubled: bool,
     healed_at: Option<u64>,
@@ -44,6 +52,16 @@ impl Oracle for Calling {
             (Host::Service(service), What::Stopping { grace_us }) => {
                 // Allow for a service clock that runs fast.
                 self.graces.insert(self.process(service), seen.at + grace_us / 10 * 9);
+            }
+            (
+                Host::Service(service),
+                What::Fleet {
+                    address,
+                    change: BrokerChange::Unready(Unready { reason: UnreadyReason::Closed, .. }),
+                    ..
+                },
+            ) if broker_of(address.into(), scene.plan).is_none() => {
+                self.misled.insert(self.process(service), seen.at);
             }
             // The calls of a killed process never get a result.
             (Host::Service(service), What::Died(_)) => {
@@ -87,9 +105,13 @@ impl Calling {
     }
 
     fn requested(&mut self, service: u32, call: (u32, u64), seen: &Seen, verdict: &mut Verdict) {
-        let Some(first) = self.served.insert(call, self.process(service)) else { return };
+        let Some((first, since)) = self.served.insert(call, (self.process(service), seen.at)) else { return };
         verdict.mark("a request was served again");
-        if !self.troubled && self.graces.get(&first).is_none_or(|until| seen.at < *until) {
+        let was_misled = self.misled.get(&first).is_some_and(|at| *at >= since);
+        if !self.troubled
+            && self.graces.get(&first).is_none_or(|until| seen.at < *until)
+            && !verdict.exempts(was_misled, "exempt from 65: a damaged announcement moved the broker")
+        {
             verdict.fail(65, seen.at, seen.host, || {
                 format!(
                     "call {} from service {} was delivered again while service {} may still be handling it",

@@ -6,7 +6,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use super::ears::{Gone, channel_of};
+use super::ears::{Gone, Lying, channel_of};
 use super::{Oracle, Scene, Verdict};
 use crate::broker::Change;
 use crate::seen::{Broadcast, Host, Phase, Seen, What};
@@ -107,9 +107,15 @@ impl Broadcasting {
         // A subscriber cannot have read a message while it was gone.
         let lying =
             lying.filter(|one| !verdict.exempts(one.is_back, "exempt from 58: a crash restored a removed message"));
-        let Some(place) = lying.map(|one| one.place) else { return };
+        let Some(one @ &Lying { place, .. }) = lying else { return };
         let last = self.last.entry((service, heard.ear, broker)).or_insert(place);
         if *last > place {
+            // The subscriber finds such an entry when it reads the stream again, after the broker's next restart.
+            if verdict
+                .exempts(ears.is_passed_over(state, broker, one), "exempt from 58: an id was reissued after FLUSHALL")
+            {
+                return;
+            }
             verdict.fail(58, seen.at, seen.host, || {
                 format!("subscriber {} received {item} after a message that broker {broker} stored later", heard.ear)
             });

@@ -132,7 +132,7 @@ impl Ears {
 
     /// Whether a subscriber has read past an entry that a broker with its clock set back has stored after `FLUSHALL`. Its
     /// connection stayed open, so only the stream's counts can show the gap, and not on every server.
-    fn is_passed_over(&self, state: &EarState, broker: u32, of: &Lying) -> bool {
+    pub(super) fn is_passed_over(&self, state: &EarState, broker: u32, of: &Lying) -> bool {
         let is_beyond = |later: &&Lying| later.place > of.place && !self.reissued.contains(&later.place);
         self.reissued.contains(&of.place)
             && self

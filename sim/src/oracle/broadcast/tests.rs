@@ -149,6 +149,22 @@ fn only_a_reissued_id_that_the_subscriber_has_read_past_may_be_missed() {
 }
 
 #[test]
+fn only_a_reissued_id_may_be_received_out_of_order() {
+    for (old, violated) in [(1, &NOTHING[..]), (0, &[58])] {
+        let mut bench = bench();
+        stored(&mut bench, 0, old);
+        heard(&mut bench, 0, old);
+        bench.change(Change::StreamGone { key: Bytes::from_static(KEY) });
+        stored(&mut bench, 0, 1 - old);
+        stored(&mut bench, 0, 2);
+        heard(&mut bench, 0, 2);
+        heard(&mut bench, 0, 1 - old);
+        assert_eq!(bench.violated(), violated, "{old}");
+        assert_eq!(bench.hits("exempt from 58: an id was reissued after FLUSHALL"), u64::from(violated.is_empty()));
+    }
+}
+
+#[test]
 fn a_channel_does_not_outgrow_its_cap_by_more_than_a_node() {
     let mut bench = bench();
     bench.plan.knobs.keep = 0;

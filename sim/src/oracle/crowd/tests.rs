@@ -100,3 +100,20 @@ fn a_dead_workers_entry_is_claimed_within_one_scan() {
     assert_eq!(claimed_after(36_000), NOTHING);
     assert_eq!(claimed_after(36_100), [77]);
 }
+
+#[test]
+fn a_released_entry_may_wait_for_one_members_check_while_most_workers_are_frozen() {
+    for (is_frozen, ms, violated) in [(true, 2_050, &NOTHING[..]), (true, 2_051, &[77]), (false, 1_001, &[77])] {
+        let mut bench = waiting();
+        if is_frozen {
+            bench.see(Host::Service(1), What::Paused);
+        }
+        bench.at += 6_000_000;
+        bench.added(1);
+        bench.pending(1, ONE, None, 0);
+        bench.pending(1, b"@free", Some(ONE), 0);
+        bench.at += ms * 1_000;
+        bench.pending_at(1, ONE, Some(b"@free"), ms as i64, 2);
+        assert_eq!(bench.violated(), violated, "{is_frozen} {ms}");
+    }
+}

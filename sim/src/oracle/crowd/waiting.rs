@@ -33,6 +33,8 @@ const IDLE_POLL_US: u64 = 1_500_000;
 const BUSY_POLL_US: u64 = 1_000_000;
 /// The longest wait of a released entry without faults, in microseconds.
 const RELEASE_US: u64 = 1_000_000;
+/// The longest time between one member's checks for released entries, in microseconds.
+const CHECK_US: u64 = 2_000_000;
 /// The allowance for the round trips and rounded timers of a move or a claim, in microseconds.
 const SLACK_US: u64 = 50_000;
 
@@ -208,6 +210,11 @@ impl Waiting {
         if waited <= limit {
             return verdict.mark("a claim in a crowd was prompt");
         }
+        // The members share these checks, and the few that still run do not know that the others have fallen silent.
+        let is_checked_seldom = is_released && waited <= CHECK_US + SLACK_US && self.are_most_silent(scene);
+        if verdict.exempts(is_checked_seldom, "exempt from 77: a release while most workers are silent") {
+            return;
+        }
         verdict.fail(77, scene.at, Host::Broker(spot.broker), || {
             let (from, waited, limit) = (String::from_utf8_lossy(from), waited / 1_000, limit / 1_000);
             format!(
@@ -239,6 +246,12 @@ impl Waiting {
                 format!("{item} had a delay of {delay_ms} ms and was {late} ms late; without faults, the limit is {limit} ms")
             });
         }
+    }
+
+    /// Whether at least half of the workers are killed or frozen.
+    fn are_most_silent(&self, scene: &Scene<'_>) -> bool {
+        let running = scene.ledger.hands.open().filter(|(who, _)| !self.silent_since.contains_key(who)).count();
+        self.silent_since.len() >= running
     }
 
     /// The time from `at` on since which the group has been running, with an idle worker for `broker`.

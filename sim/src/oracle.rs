@@ -324,7 +324,7 @@ impl Judge {
     /// Turns on the oracle for workers with trouble. Call it after [`expect_replication`](Self::expect_replication).
     pub(crate) fn expect_workers(&mut self, workers: Workers) {
         self.oracles.retain(|oracle| workers != Workers::Broken || !oracle.assumes_healthy_workers());
-        self.oracles.push(Box::new(blame::Blame(workers)));
+        self.oracles.push(Box::new(blame::Blame::new(workers)));
     }
 
     /// Keeps the oracles that assume healthy workers only until a worker has failed often enough to slow down.

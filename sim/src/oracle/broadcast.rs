@@ -6,7 +6,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use super::ears::{Gone, Lying, channel_of};
+use super::ears::{Ears, Gone, Lying, channel_of};
 use super::{Oracle, Scene, Verdict};
 use crate::broker::Change;
 use crate::seen::{Broadcast, Host, Phase, Seen, What};
@@ -29,8 +29,12 @@ impl Oracle for Broadcasting {
             (Host::Broker(broker), What::Forgot(_)) => return self.lengths.retain(|(of, _), _| *of != broker),
             (Host::Broker(broker), What::Changed(change)) => return self.changes(broker, change, seen, scene, verdict),
             (_, What::Phase(Phase::Quiesce)) => {
-                verdict
-                    .exempts(scene.ledger.ears.has_passed_over(), "exempt from 31: an id was reissued after FLUSHALL");
+                let ears = &scene.ledger.ears;
+                verdict.exempts(
+                    ears.has_unheard(Ears::is_passed_over),
+                    "exempt from 31: an id was reissued after FLUSHALL",
+                );
+                verdict.exempts(ears.has_unheard(Ears::is_trim_erased), "exempt from 59: FLUSHALL erased a trim");
                 return;
             }
             _ => return,

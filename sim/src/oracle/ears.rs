@@ -28,6 +28,8 @@ pub struct Ears {
     deleted_up_to: BTreeMap<(u32, String), StreamId>,
     /// The places of the entries that the successor of such a stream has stored under an id that is not higher.
     reissued: BTreeSet<u64>,
+    /// The broker and the channel of each such deletion, and the place of the last entry that was published before it.
+    deletions: Vec<(u32, String, u64)>,
 }
 
 /// A published message as stored on one broker.
@@ -83,6 +85,7 @@ impl Ears {
             sent_at: BTreeMap::new(),
             deleted_up_to: BTreeMap::new(),
             reissued: BTreeSet::new(),
+            deletions: Vec::new(),
         }
     }
 
@@ -121,6 +124,7 @@ impl Ears {
                             && untold()
                             && !self.lies_elsewhere(state, lying)
                             && !self.is_passed_over(state, broker, lying)
+                            && !self.is_trim_erased(state, broker, lying)
                     }
                     // A subscriber cannot know about entries that a broker lost before they were read.
                     Some(Gone::Forgotten) => false,
@@ -142,13 +146,23 @@ impl Ears {
                 .any(|later| state.heard.contains_key(&later.item))
     }
 
-    /// Whether a subscriber has not received a message, and is not owed it for that reason.
-    pub(super) fn has_passed_over(&self) -> bool {
+    /// Whether an entry was trimmed, and `FLUSHALL` deleted its stream before the subscriber read on. No trace of it is left.
+    pub(super) fn is_trim_erased(&self, state: &EarState, broker: u32, of: &Lying) -> bool {
+        let mut deletions = self.deletions.iter().filter(|(on, channel, _)| *on == broker && *channel == state.channel);
+        let Some(&(.., last)) = deletions.find(|(.., last)| *last >= of.place) else { return false };
+        let mut later =
+            self.lying(broker, &state.channel).iter().filter(|later| (of.place..=last).contains(&later.place));
+        of.gone == Some(Gone::Trimmed)
+            && state.since.is_some_and(|since| of.at >= since)
+            && !later.any(|later| state.heard.contains_key(&later.item))
+    }
+
+    /// Whether a subscriber has not received a message, and is not owed it for this `reason`.
+    pub(super) fn has_unheard(&self, reason: fn(&Self, &EarState, u32, &Lying) -> bool) -> bool {
         self.ears.values().any(|state| {
             let here = self.lying.iter().filter(|((_, channel), _)| *channel == state.channel);
-            here.flat_map(|((broker, _), all)| all.iter().map(|lying| (*broker, lying))).any(|(broker, lying)| {
-                self.is_passed_over(state, broker, lying) && !state.heard.contains_key(&lying.item)
-            })
+            here.flat_map(|((broker, _), all)| all.iter().map(|lying| (*broker, lying)))
+                .any(|(broker, lying)| !state.heard.contains_key(&lying.item) && reason(self, state, broker, lying))
         })
     }
 
@@ -237,6 +251,7 @@ impl Ears {
                     && let Some(last) = self.lying(broker, channel).iter().map(|lying| lying.id).max()
                 {
                     self.deleted_up_to.insert((broker, channel.to_string()), last);
+                    self.deletions.push((broker, channel.to_string(), self.stored));
                 }
                 let all = self.of(broker, key).into_iter().flatten().filter(|lying| lying.gone.is_none());
                 all.for_each(|lying| lying.gone = Some(Gone::Forgotten));

@@ -130,6 +130,26 @@ fn a_trim_needs_no_report_if_a_crash_has_undone_it() {
 }
 
 #[test]
+fn a_trim_needs_no_report_if_the_stream_was_deleted_before_the_next_read() {
+    for (is_deleted, has_read_on, violated) in [(true, false, &NOTHING[..]), (true, true, &[59]), (false, false, &[59])]
+    {
+        let mut bench = bench();
+        (0..2).for_each(|n| stored(&mut bench, 0, n));
+        trimmed(&mut bench, 0);
+        if has_read_on {
+            heard(&mut bench, 0, 1);
+        }
+        if is_deleted {
+            bench.change(Change::StreamGone { key: Bytes::from_static(KEY) });
+        }
+        bench.late();
+        bench.see(Host::World, What::Phase(Phase::Quiesce));
+        assert_eq!(bench.violated(), violated, "{is_deleted} {has_read_on}");
+        assert_eq!(bench.hits("exempt from 59: FLUSHALL erased a trim"), u64::from(violated.is_empty()));
+    }
+}
+
+#[test]
 fn only_a_reissued_id_that_the_subscriber_has_read_past_may_be_missed() {
     for (old, is_past, violated) in [(1, true, &NOTHING[..]), (1, false, &[31]), (0, true, &[31])] {
         let mut bench = bench();

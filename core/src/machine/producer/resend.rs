@@ -16,8 +16,8 @@
 //!
 //! All journals of a client share `Limits::backlog_bytes`, and each send counts 256 bytes more than its size. A close
 //! whose grace period ends during a failover reports its sends as possibly lost. A producer that never saw the promoted
-//! server as a replica, and cannot reach it before it restarts, cannot detect the loss of sends that another replica has
-//! acknowledged.
+//! server as a replica, and cannot reach it before it restarts, resends only if the old primary still had a replication
+//! backlog at the handshake, and fails within 30 s of it. It also misses the sends that another replica has acknowledged.
 //!
 //! `cli/tests/cli/failover/` tests this with real servers, announcers and Sentinel. Its control run, with neither
 //! resends nor replicated sends, does lose messages.

@@ -15,6 +15,7 @@ from pathlib import Path
 
 # Seconds after which a wait counts as a hang.
 PATIENCE = 90
+STARTUP = Path(__file__).with_name("startup")
 
 
 def until(condition, explain=lambda: "the condition never held"):
@@ -65,12 +66,14 @@ class Program:
 
     def __init__(self, *command, env=None, **options):
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("FLOTA_")}
+        env = {**inherited, "PYTHONUNBUFFERED": "1", **(env or {})}
+        env["PYTHONPATH"] = os.pathsep.join(filter(None, [env.get("PYTHONPATH"), str(STARTUP)]))
         self._directory = tempfile.TemporaryDirectory()
         self._log = Path(self._directory.name, "output")
         with self._log.open("ab") as log:
             self.process = subprocess.Popen(
                 [str(word) for word in command],
-                env={**inherited, "PYTHONUNBUFFERED": "1", **(env or {})},
+                env=env,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -87,17 +87,13 @@ impl Ledger {
         }
         let mut granted = 0;
         for (partition, token) in tick.mine.iter().copied() {
-            if let Some((_, to)) = self.grants.get(&(partition, token)) {
-                if to == tick.member {
-                    continue;
-                }
-                let text = format!("{} has partition {partition} under the token {token} of {to}", tick.member);
-                return Err(broken(text));
+            if self.grants.get(&(partition, token)).is_some_and(|(_, to)| to == tick.member) {
+                continue;
             }
             granted += 1;
             let top = self.tops.get(&partition).copied();
             if let Some((top, since)) = top.filter(|(top, _)| token <= *top) {
-                // Nothing could have told the server.
+                // Nothing could have told the server. It may then even give out the same token again.
                 let nobody_knew = |loss: &Loss| loss.at >= since && loss.heard < top.0 && tick.clock_us <= top.0;
                 if !self.losses.iter().any(nobody_knew) {
                     let text = format!("partition {partition} goes to {} under {token}, after {top}", tick.member);

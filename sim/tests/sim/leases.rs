@@ -45,7 +45,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
 }
 
 /// Seeds that found something once.
-const REMEMBERED: [u64; 13] = [
+const REMEMBERED: [u64; 14] = [
     202,
     512,
     580,
@@ -59,6 +59,7 @@ const REMEMBERED: [u64; 13] = [
     17_986_271_909_871,
     17_995_314_322_183,
     17_995_314_325_950,
+    17_995_803_305_086,
 ];
 
 /// Runs all seeds, on all cores.

@@ -41,6 +41,7 @@ fn application_of(plan: Plan) -> Apps {
         oracles::no_handler_runs_too_often(&plan, &ledger);
         oracles::only_bad_jobs_become_dead_letters(&plan, &ledger, &env);
         oracles::outcomes_agree_with_the_ledger(&plan, &ledger, &env);
+        oracles::a_crashed_job_has_an_outcome(&plan, &ledger, &client, &env).await;
         oracles::each_task_has_its_final_status(&plan, &ledger, &client).await;
         Ok(())
     })
@@ -123,6 +124,12 @@ fn a_broken_worker_that_wins_every_read_buries_no_job() {
 #[test]
 fn a_broken_worker_that_has_just_started_buries_no_job() {
     without_tasks(482).run().unwrap();
+}
+
+/// In this seed, the worker crashes less than a millisecond after it has stored a dead letter.
+#[test]
+fn a_crash_can_lose_the_outcome_of_a_dead_letter() {
+    application(17_995_803_300_013).run().unwrap();
 }
 
 #[cfg(feature = "mutants")]

@@ -1,8 +1,9 @@
 //! What the application may expect, judged by the ledger and the dead letters.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use flota_core::driver::app::{Client, TrackedState};
+use flota_core::driver::app::{Client, Letters, TrackedState};
 use flota_sim::apps::Env;
 
 use super::plan::{Fate, Job, Kind, Plan, Queue, SET, Step};
@@ -98,16 +99,32 @@ pub(super) fn outcomes_agree_with_the_ledger(plan: &Plan, ledger: &Ledger, env: 
         assert!(count(&outcome.id, "done", None) <= most, "{outcome:?} is done more often than it has succeeded");
         assert_eq!(outcome.task.is_some(), outcome.topic() == SET, "{outcome:?}");
     }
-    let topics = Queue::ALL.iter().map(|queue| format!("{queue:?}")).chain([SET.into()]);
-    for topic in topics.filter(|_| plan.time_of(Step::FailOver).is_none()) {
+    for topic in topics_without_failover(plan) {
         let letters = env.dead_letters(&topic);
         let reported = outcomes.iter().filter(|outcome| outcome.topic() == topic && outcome.state == "dead").count();
         assert!(reported <= letters.len(), "{topic} has {reported} outcomes dead for {letters:?}");
-        let crashed = letters.iter().filter(|letter| letter.reason().is_some_and(|reason| reason == "deliveries"));
-        for letter in crashed {
-            assert!(count(letter.id(), "dead", None) > 0, "{letter:?} has no outcome");
+    }
+}
+
+/// A dead letter without a last run has an outcome too, unless a crash has followed it at once.
+pub(super) async fn a_crashed_job_has_an_outcome(plan: &Plan, ledger: &Ledger, client: &Client, env: &Env) {
+    let crashes = crash_times(plan, ledger);
+    for topic in topics_without_failover(plan) {
+        for letter in env.dead_letters(&topic).iter().filter(|letter| letter.reason() == Some("deliveries")) {
+            if ledger.outcomes().iter().any(|outcome| outcome.id == letter.id() && outcome.state == "dead") {
+                continue;
+            }
+            let stored = client.admin().dead_letters(&topic, Letters::ids([letter.id()])).await.unwrap();
+            let dead_ms = ledger.since_beginning_ms(Duration::from_millis(stored[0].dead_ms));
+            let may_be_lost = crashes.iter().any(|at_ms| (dead_ms..dead_ms + REPORT_MS).contains(&(at_ms + 1)));
+            assert!(may_be_lost, "{letter:?} has no outcome");
         }
     }
+}
+
+fn topics_without_failover(plan: &Plan) -> impl Iterator<Item = String> + use<> {
+    let has_failover = plan.time_of(Step::FailOver).is_some();
+    Queue::ALL.iter().map(|queue| format!("{queue:?}")).chain([SET.into()]).filter(move |_| !has_failover)
 }
 
 /// Whether a run has ended by itself, and neither a stop nor a failover has undone that.

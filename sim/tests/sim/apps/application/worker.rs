@@ -67,8 +67,12 @@ impl Ledger {
         self.jobs()[number].sent_ms.get_or_insert(self.now_ms(env));
     }
 
+    pub(super) fn since_beginning_ms(&self, unix_time: Duration) -> u64 {
+        (unix_time - *self.began.get().unwrap()).as_millis() as u64
+    }
+
     fn now_ms(&self, env: &Env) -> u64 {
-        env.now().duration_since(UNIX_EPOCH + *self.began.get().unwrap()).unwrap().as_millis() as u64
+        self.since_beginning_ms(env.now().duration_since(UNIX_EPOCH).unwrap())
     }
 }
 

@@ -16,7 +16,7 @@ use flota_sim::apps::{Apps, Env, check};
 use tokio::time::sleep;
 
 use self::model::{BROKERS, Model, address};
-use super::{SECOND, seeds};
+use super::{Log, SECOND, seeds};
 
 const CLIENTS: [(&str, u32); 3] = [("worker", 0), ("worker", 1), ("producer", 0)];
 /// The longest wait for the fleet after a round's faults have ended: a drain, and the longest backoff.
@@ -29,12 +29,50 @@ fn a_changing_fleet_converges_and_strands_no_message() {
 
 /// In the first, a reply is lost from a broker that the worker then forgets. In the second, a withdrawn broker returns without
 /// its data, and no other process has its address as a bootstrap address. The third ends with a demotion. In the
-/// fourth, the producer forgets a broker before its send returns.
+/// fourth, the producer forgets a broker before its send returns. In the fifth, a broker joins while the bootstrap server is
+/// withdrawn and wiped.
 #[test]
 fn seeds_with_rare_faults_pass() {
-    for seed in [1_210, 2_248, 59_001_794, 59_003_449] {
+    for seed in [1_210, 2_248, 59_001_794, 59_003_449, 17_995_803_300_261] {
         scenario(&Model::new(seed)).run().unwrap();
     }
+}
+
+/// The wiped server and the newcomer look like another fleet, and no live bootstrap address can say otherwise.
+#[test]
+fn a_join_through_a_wiped_and_withdrawn_broker_is_reported_if_the_old_bootstrap_address_is_dead() {
+    let (model, codes) = (Model::new(1), Log::default());
+    let for_watcher = codes.clone();
+    model.choose_bootstrap_address(0);
+    let apps = fleet(&model).service("watcher", 1, async move |client: Client, _| {
+        let mut diagnostics = client.diagnostics();
+        while let Some(diagnostic) = diagnostics.next().await {
+            for_watcher.add(diagnostic.code());
+        }
+        HandlerResult::Ok(())
+    });
+    let apps = apps.test(async move |client, env| {
+        let operator = Operator { client, env, model };
+        let Operator { env, model, .. } = &operator;
+        sleep(5 * SECOND).await;
+        assert!(model.disturb(0) && model.disturb(1));
+        env.crash_broker(0, Duration::MAX);
+        env.stop(&announcer(1), 0, 10 * SECOND);
+        sleep(3 * SECOND).await;
+        operator.command(1, &["FLUSHALL"]).await;
+        model.choose_bootstrap_address(1);
+        env.kill(&announcer(3), 0, Duration::ZERO);
+        env.start_broker(3);
+        sleep(30 * SECOND).await;
+        assert!(codes.count("address_reused") > 0, "{:?}", codes.lines());
+        env.kill(&announcer(2), 0, Duration::ZERO);
+        model.on_removed(0);
+        model.on_joined(3);
+        sleep(30 * SECOND).await;
+        assert_eq!(model.wrong_views(), [""; 0]);
+        Ok(())
+    });
+    apps.run().unwrap();
 }
 
 #[test]
@@ -230,6 +268,10 @@ impl Operator {
     async fn join(&self, broker: u32) -> HandlerResult {
         // Only an announcer lists a dead broker as lost, so one remains.
         let is_managed = broker != 3 && !self.model.has_replicas() && self.below(3) == 0;
+        // Behind such a server, the newcomer would found a second fleet, which dead bootstrap addresses cannot heal.
+        if self.model.is_wiped_and_disturbed(broker - 2) {
+            self.model.choose_bootstrap_address(broker - 1);
+        }
         self.model.on_joined(broker);
         self.env.kill(&announcer(broker), 0, if is_managed { Duration::MAX } else { Duration::ZERO });
         self.env.start_broker(broker);

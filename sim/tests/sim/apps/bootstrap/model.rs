@@ -37,6 +37,8 @@ struct State {
     /// The brokers that may depart in this round, and the clients that may lose one.
     disturbed: BTreeSet<u32>,
     cut: BTreeSet<(String, u32)>,
+    /// The brokers that have lost their data in this round.
+    wiped: BTreeSet<u32>,
     clients: BTreeMap<String, Client>,
     /// The messages that were neither handled nor deleted by a fault, each with its broker once it is stored.
     unhandled: BTreeMap<String, Option<u32>>,
@@ -122,6 +124,11 @@ impl Model {
         self.state().disturbed.insert(broker)
     }
 
+    pub(super) fn is_wiped_and_disturbed(&self, broker: u32) -> bool {
+        let state = self.state();
+        state.wiped.contains(&broker) && state.disturbed.contains(&broker)
+    }
+
     /// Records a failover, if the broker can have one.
     pub(super) fn may_fail_over(&self, broker: u32) -> bool {
         let may = self.has_replicas() && self.primary(broker) == broker && self.disturb(broker);
@@ -135,7 +142,7 @@ impl Model {
 
     pub(super) fn on_converged(&self) {
         let mut state = self.state();
-        (state.disturbed, state.cut, state.handled) = Default::default();
+        (state.disturbed, state.cut, state.wiped, state.handled) = Default::default();
     }
 
     // ---- messages ----
@@ -154,6 +161,7 @@ impl Model {
     }
 
     pub(super) fn on_data_lost(&self, broker: u32) {
+        self.state().wiped.insert(broker);
         self.state().unhandled.retain(|_, stored| stored.is_some_and(|stored| stored != broker));
     }
 

@@ -35,8 +35,21 @@ struct Older {
     address: Endpoint,
     /// When the last answered request was sent, and its result.
     last: Option<(Mono, Option<Unhandled>)>,
+    /// Until this time the store was unknown or had passed the cutoff. It was not asked, so its silence does not count.
+    unneeded_until: Mono,
     /// A drain has emptied the store, so it need not answer.
     is_drained: bool,
+}
+
+impl Older {
+    /// Whether the group has handled the store's entries up to the cutoff.
+    fn has_passed(&self, cutoff_ms: i64) -> bool {
+        self.is_drained
+            || self.last.is_some_and(|(asked, oldest)| {
+                let is_newer = |entry: Unhandled| millis(asked) - entry.age_ms > cutoff_ms && !entry.precedes_move;
+                millis(asked) >= cutoff_ms && oldest.is_none_or(is_newer)
+            })
+    }
 }
 
 /// The bounds of a wait.
@@ -61,14 +74,19 @@ impl Gate {
     }
 
     /// Sets the stores that are known to be older. One that has left is still awaited unless it was last seen empty.
-    pub(super) fn set_older(&mut self, stores: &[(&str, &Endpoint)], cutoff_ms: i64) {
+    ///
+    /// The cutoff follows an estimate of the store's clock, so it can grow past a store that had only just passed it.
+    pub(super) fn set_older(&mut self, stores: &[(&str, &Endpoint)], cutoff_ms: i64, now: Mono) {
+        for older in self.older.values_mut().filter(|older| older.has_passed(self.cutoff_ms)) {
+            older.unneeded_until = now;
+        }
         self.cutoff_ms = self.cutoff_ms.max(cutoff_ms);
         self.older
             .retain(|id, older| stores.iter().any(|(store, _)| store == id) || !matches!(older.last, Some((_, None))));
         for (store, address) in stores {
             if !self.older.contains_key(*store) {
-                self.older
-                    .insert((*store).into(), Older { address: (*address).clone(), last: None, is_drained: false });
+                let older = Older { address: (*address).clone(), last: None, unneeded_until: now, is_drained: false };
+                self.older.insert((*store).into(), older);
             }
         }
     }
@@ -79,11 +97,11 @@ impl Gate {
     }
 
     pub(super) fn awaits(&self, store: &str) -> bool {
-        self.older.get(store).is_some_and(|older| !self.is_handled(older))
+        self.older.get(store).is_some_and(|older| !older.has_passed(self.cutoff_ms))
     }
 
     pub(super) fn awaited(&self) -> impl Iterator<Item = &str> {
-        self.older.iter().filter(|(_, older)| !self.is_handled(older)).map(|(store, _)| store.as_str())
+        self.older.iter().filter(|(_, older)| !older.has_passed(self.cutoff_ms)).map(|(store, _)| store.as_str())
     }
 
     pub(super) fn on_drained(&mut self, store: &str) {
@@ -104,8 +122,9 @@ impl Gate {
 
     pub(super) fn state(&self, now: Mono, limits: Limits) -> State<'_> {
         let began = self.began.max(crate::session::instant(self.cutoff_ms));
-        let heard_at = |older: &&Older| older.last.map_or(began, |(asked, _)| asked.max(began));
-        let awaited = self.older.values().filter(|older| !self.is_handled(older));
+        let heard_at =
+            |older: &&Older| older.last.map_or(began, |(asked, _)| asked.max(began)).max(older.unneeded_until);
+        let awaited = self.older.values().filter(|older| !older.has_passed(self.cutoff_ms));
         let Some(older) = awaited.min_by_key(heard_at) else { return State::Open };
         if now.since(heard_at(&older)) >= PATIENCE {
             State::Overdue(&older.address, "does not answer")
@@ -116,14 +135,6 @@ impl Gate {
         } else {
             State::Closed(&older.address, now.since(began))
         }
-    }
-
-    fn is_handled(&self, older: &Older) -> bool {
-        older.is_drained
-            || older.last.is_some_and(|(asked, oldest)| {
-                let is_newer = |entry: Unhandled| millis(asked) - entry.age_ms > self.cutoff_ms && !entry.precedes_move;
-                millis(asked) >= self.cutoff_ms && oldest.is_none_or(is_newer)
-            })
     }
 }
 
@@ -141,7 +152,7 @@ mod tests {
     /// A gate with one older store, `a`, and a cutoff at 12 s.
     fn gate() -> Gate {
         let mut gate = Gate::new(at(1));
-        gate.set_older(&[("a", &"10.0.0.1:6379".parse().unwrap())], 12_000);
+        gate.set_older(&[("a", &"10.0.0.1:6379".parse().unwrap())], 12_000, at(1));
         gate
     }
 
@@ -184,12 +195,32 @@ mod tests {
         assert_eq!([state(&gate, 199), state(&gate, 200)], ["closed", "does not answer"]);
     }
 
+    /// Meanwhile the partition waits for the long backlog of store `b`.
+    #[test]
+    fn the_silence_of_a_store_counts_only_while_it_is_asked() {
+        let address = "10.0.0.1:6379".parse().unwrap();
+        for (known, later) in [(&["a", "b"], &["a", "b"][..]), (&["b", "b"], &["b", "c"])] {
+            let stores = |ids: &[&'static str]| ids.iter().map(|id| (*id, &address)).collect::<alloc::vec::Vec<_>>();
+            let mut gate = Gate::new(at(1));
+            gate.set_older(&stores(known), 12_000, at(1));
+            answer(&mut gate, 12, None, false);
+            for now_s in 13..160 {
+                let (ids, cutoff_ms) = if now_s < 100 { (&known[..], 12_000) } else { (later, 12_030) };
+                let entry = Unhandled { id: StreamId { ms: now_s, seq: 0 }, age_ms: 200_000, precedes_move: false };
+                gate.on_progress("b", at(now_s), Some(entry));
+                gate.set_older(&stores(ids), cutoff_ms, at(now_s));
+                assert_eq!(state(&gate, now_s), "closed", "at {now_s} s with {later:?}");
+            }
+            assert_eq!(state(&gate, 160), "does not answer");
+        }
+    }
+
     #[test]
     fn a_store_that_leaves_is_awaited_unless_it_was_empty() {
         for (stored_s, expected) in [(None, "open"), (Some(2), "closed")] {
             let mut gate = gate();
             answer(&mut gate, 5, stored_s, false);
-            gate.set_older(&[], i64::MIN);
+            gate.set_older(&[], i64::MIN, at(6));
             assert_eq!(state(&gate, 13), expected);
         }
     }

@@ -162,7 +162,7 @@ impl Consumer {
         let older: Vec<(&str, &Endpoint)> = older.map(|(store, address, _)| (store.as_str(), address)).collect();
         let (topic, group) = (self.spec.topic.name(), &self.spec.group);
         for (partition, gate) in reader.gates_mut() {
-            gate.set_older(&older, cutoff_ms);
+            gate.set_older(&older, cutoff_ms, now);
             if self.paused {
                 gate.excuse(now);
             }

@@ -23,14 +23,24 @@ const STEPS: u32 = 14;
 const IN_TRANSIT_MS: u64 = 6_000;
 /// How long a producer can delay a report about its sends.
 const REPORTED_WITHIN: Duration = Duration::from_secs(11);
+/// How long the faults can keep every worker away.
+const WORKER_BACK_S: u32 = 60;
 
 /// The model of each job, by the first word of its labels.
 type Models = Shared<BTreeMap<String, Model>>;
 
 fn random_jobs(seed: u64) -> Apps {
+    jobs(seed, false)
+}
+
+fn with_flushes(seed: u64) -> Apps {
+    jobs(seed, true).service("flusher", 1, super::flush_scripts)
+}
+
+fn jobs(seed: u64, has_flushes: bool) -> Apps {
     let models = Models::new();
     let seen = models.clone();
-    let worker = move |client, env| worker(seed, client, env, seen.clone());
+    let worker = move |client, env| worker(seed, has_flushes, client, env, seen.clone());
     fleet(seed).chaos().service("worker", if seed.is_multiple_of(5) { 6 } else { 2 }, worker).test(
         async move |client, env| {
             let user = |name: &'static str| User::new(name, &client, &env, &models).act();
@@ -59,12 +69,24 @@ fn the_status_is_true_and_a_cancellation_hits_only_its_runs() {
 
 #[test]
 fn the_status_is_true_while_servers_forget_their_scripts() {
-    check(seeds(), |seed| random_jobs(seed).service("flusher", 1, super::flush_scripts)).unwrap();
+    check(seeds(), with_flushes).unwrap();
 }
 
 #[test]
 fn a_replay_that_a_failover_undoes_does_not_stay_stalled() {
     random_jobs(58_100_107).run().unwrap();
+}
+
+/// A worker has exited, and its connection to a broker that it could not reach is still open.
+#[test]
+fn a_cancelled_name_is_unknown_only_until_a_tracking_worker_is_back() {
+    random_jobs(17_995_803_300_996).run().unwrap();
+}
+
+/// The record and the acknowledgement arrive after the worker has exited.
+#[test]
+fn a_first_loss_of_scripts_can_cost_the_record_of_a_worker_that_exits() {
+    with_flushes(17_995_803_300_412).run().unwrap();
 }
 
 #[test]
@@ -77,7 +99,7 @@ fn the_mutants_of_tracking_are_caught() {
     super::assert_caught(Mutant::OldRecordKept, random_jobs, "the status is not true");
 }
 
-async fn worker(seed: u64, client: Client, env: Env, models: Models) -> HandlerResult {
+async fn worker(seed: u64, has_flushes: bool, client: Client, env: Env, models: Models) -> HandlerResult {
     // The third-last of these times is before any pause that has delayed the reply to a start check.
     let awake = Shared::<Vec<u64>>::new();
     let note_time = async {
@@ -109,6 +131,9 @@ async fn worker(seed: u64, client: Client, env: Env, models: Models) -> HandlerR
             }
             (Script::Slow, _) => sleep(3 * SECOND).await,
             _ => {}
+        }
+        if has_flushes && client.inspect().await?.stats.noscript == 0 {
+            with(&|run| run.note(Event::RecordByDigest));
         }
         with(&|run| run.note(Event::Succeed));
         Ok(job.set_result(label)?)
@@ -245,13 +270,30 @@ impl<'a> User<'a> {
         if status.state == TrackedState::Dead {
             self.note_lost_replays().await;
         }
+        let status = &self.once_a_worker_tracks(status).await;
         let is_true = status.is_partial || self.model(|model| model.is_true(status, now_ms(self.env)));
         self.require(is_true, status, "the status is not true").await;
     }
 
+    /// Without a registered worker, the open connection of a lost one counts as a consumer that does not track. That
+    /// consumer could have run a cancelled name again, so the name is unknown meanwhile.
+    async fn once_a_worker_tracks(&self, status: &JobStatus) -> JobStatus {
+        let mut status = status.clone();
+        let is_cancelled_name = self.has_name()
+            && self.model(|model| model.latest().has(Event::Cancel) && !model.lacks_expiring_run(&status));
+        for _ in 0..WORKER_BACK_S {
+            if !is_cancelled_name || status.state != TrackedState::Unknown || status.is_partial {
+                break;
+            }
+            sleep(SECOND).await;
+            status = self.client.topic("t").group("g").status(self.id()).await.unwrap_or(status);
+        }
+        status
+    }
+
     /// A failover can erase a run that has expired before its resend. That is allowed only if the producer reports it.
     async fn require(&self, holds: bool, status: &JobStatus, failure: &str) {
-        if !holds {
+        if !holds && !self.model(|model| model.may_lack_record(status)) {
             let (may_be_erased, model) = self.model(|model| (model.lacks_expiring_run(status), format!("{model:?}")));
             let is_reported = tokio::time::timeout(REPORTED_WITHIN, async {
                 while !self.has_expired_sends.with(|has| *has) {

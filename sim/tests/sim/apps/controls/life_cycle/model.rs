@@ -14,6 +14,8 @@ pub(super) enum Event {
     /// The message has an expiry.
     Expire,
     Cancel,
+    /// The worker had met no loss of scripts when the run succeeded, so it sent the record without the script's text.
+    RecordByDigest,
 }
 
 /// The states before, the event, and the state after. Time or a fault can bring about a row without an event.
@@ -147,6 +149,13 @@ impl Model {
         let (latest, earlier) = self.runs.split_last().unwrap();
         latest.has(Event::Expire)
             && (status.state == Unknown || earlier.iter().any(|run| run.can_show(status.state, status, u64::MAX)))
+    }
+
+    /// Whether the status is that of a success whose record a server has refused, while it took the acknowledgement.
+    pub(super) fn may_lack_record(&self, status: &JobStatus) -> bool {
+        let latest = self.runs.last().unwrap();
+        latest.has(Event::RecordByDigest)
+            && (status.state == Stalled || status.state == Unknown && latest.has(Event::Cancel))
     }
 
     /// Checks that each run has had a reason to end.

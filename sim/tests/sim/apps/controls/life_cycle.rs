@@ -29,18 +29,21 @@ const WORKER_BACK_S: u32 = 60;
 /// The model of each job, by the first word of its labels.
 type Models = Shared<BTreeMap<String, Model>>;
 
+/// Selects the labels whose handlers ask if their worker has met a loss of scripts. The question changes the course of a seed.
+type Asks = fn(&str) -> bool;
+
 fn random_jobs(seed: u64) -> Apps {
-    jobs(seed, false)
+    jobs(seed, |_| false)
 }
 
-fn with_flushes(seed: u64) -> Apps {
-    jobs(seed, true).service("flusher", 1, super::flush_scripts)
+fn with_flushes(seed: u64, asks: Asks) -> Apps {
+    jobs(seed, asks).service("flusher", 1, super::flush_scripts)
 }
 
-fn jobs(seed: u64, has_flushes: bool) -> Apps {
+fn jobs(seed: u64, asks: Asks) -> Apps {
     let models = Models::new();
     let seen = models.clone();
-    let worker = move |client, env| worker(seed, has_flushes, client, env, seen.clone());
+    let worker = move |client, env| worker(seed, asks, client, env, seen.clone());
     fleet(seed).chaos().service("worker", if seed.is_multiple_of(5) { 6 } else { 2 }, worker).test(
         async move |client, env| {
             let user = |name: &'static str| User::new(name, &client, &env, &models).act();
@@ -69,7 +72,7 @@ fn the_status_is_true_and_a_cancellation_hits_only_its_runs() {
 
 #[test]
 fn the_status_is_true_while_servers_forget_their_scripts() {
-    check(seeds(), with_flushes).unwrap();
+    check(seeds(), |seed| with_flushes(seed, |_| true)).unwrap();
 }
 
 #[test]
@@ -86,7 +89,7 @@ fn a_cancelled_name_is_unknown_only_until_a_tracking_worker_is_back() {
 /// The record and the acknowledgement arrive after the worker has exited.
 #[test]
 fn a_first_loss_of_scripts_can_cost_the_record_of_a_worker_that_exits() {
-    with_flushes(17_995_803_300_412).run().unwrap();
+    with_flushes(17_995_803_300_412, |label| label == "plain-1 1.").run().unwrap();
 }
 
 #[test]
@@ -99,7 +102,7 @@ fn the_mutants_of_tracking_are_caught() {
     super::assert_caught(Mutant::OldRecordKept, random_jobs, "the status is not true");
 }
 
-async fn worker(seed: u64, has_flushes: bool, client: Client, env: Env, models: Models) -> HandlerResult {
+async fn worker(seed: u64, asks: Asks, client: Client, env: Env, models: Models) -> HandlerResult {
     // The third-last of these times is before any pause that has delayed the reply to a start check.
     let awake = Shared::<Vec<u64>>::new();
     let note_time = async {
@@ -132,7 +135,7 @@ async fn worker(seed: u64, has_flushes: bool, client: Client, env: Env, models: 
             (Script::Slow, _) => sleep(3 * SECOND).await,
             _ => {}
         }
-        if has_flushes && client.inspect().await?.stats.noscript == 0 {
+        if asks(&label) && client.inspect().await?.stats.noscript == 0 {
             with(&|run| run.note(Event::RecordByDigest));
         }
         with(&|run| run.note(Event::Succeed));

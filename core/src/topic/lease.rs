@@ -87,7 +87,7 @@
 //!
 //! The later owner then has the larger token. The former owner learns of the loss with its next tick or, if the server
 //! has lost that grant too, with its first tick after the later owner's. If the server lost data and its clock was also
-//! set back, the later token can be the smaller one. The later owner may then be the one to give way.
+//! set back, the later token can be equal or smaller. The later owner may then be the one to give way.
 //!
 //! The simulator's lease tests run one to eight members against the real script on the model broker, and judge them by
 //! true time. `calm` schedules measure how soon shares are even and how many partitions move. `storm` schedules look
